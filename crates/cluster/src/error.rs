@@ -67,7 +67,7 @@ pub enum ClusterError {
         reason: String,
     },
     /// A peer could not be reached, or the connection was lost.
-    #[error("{} cannot be reached: {reason}", named(*peer))]
+    #[error("{} cannot be reached: {reason}", describe_peer(*peer))]
     Unreachable {
         /// The peer's member ID, or 0 if the peer is known only from a join ticket.
         peer: RaftId,
@@ -137,21 +137,21 @@ impl ClusterError {
 }
 
 /// Whether a write failed because there is no room for it.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
 /// The end of a message about a failed write in the data folder. Empty unless the folder is full.
 pub(crate) fn advice_for(error: &io::Error) -> &'static str {
-    if is_full(error) {
+    if is_disk_full(error) {
         "; the data folder is full, so make room on its disk without deleting the folder's files, and start the node again"
     } else {
         ""
     }
 }
 
-fn named(peer: RaftId) -> String {
+fn describe_peer(peer: RaftId) -> String {
     match peer {
         0 => "the cluster that the ticket is for".to_owned(),
         peer => format!("member {peer}"),

@@ -32,11 +32,11 @@ pub struct ObjectId {
 impl ObjectId {
     /// The bit of `serial` that is set if the object has attributes (metadata stored beside the body). Older releases treat the bit as part
     /// of the serial number.
-    pub(crate) const ATTRIBUTES: u64 = 1 << 39;
+    pub(crate) const HAS_ATTRIBUTES_BIT: u64 = 1 << 39;
 
     /// Whether the object has attributes (metadata stored beside the body). If so, every copy must include them.
     pub fn has_attributes(self) -> bool {
-        self.serial & Self::ATTRIBUTES != 0
+        self.serial & Self::HAS_ATTRIBUTES_BIT != 0
     }
 
     /// The id as 16 bytes, little-endian, node first.
@@ -103,7 +103,7 @@ mod tests {
         let object = ObjectId { node: 3, serial: u64::MAX - 7 };
         assert_eq!(ObjectId::from_bytes(object.to_bytes()), object);
         let first = ObjectId { node: 3, serial: 7 << 40 };
-        let with = ObjectId { serial: first.serial | ObjectId::ATTRIBUTES, ..first };
+        let with = ObjectId { serial: first.serial | ObjectId::HAS_ATTRIBUTES_BIT, ..first };
         assert!(!first.has_attributes() && with.has_attributes());
     }
 }

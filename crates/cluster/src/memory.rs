@@ -54,7 +54,7 @@ struct Inner {
 
 impl Inner {
     /// Subtracts `len` bytes from the free space that [`Fault::Full`] simulates, or fails if too little is left.
-    fn take(&mut self, len: u64) -> Result<(), StoreError> {
+    fn take_space(&mut self, len: u64) -> Result<(), StoreError> {
         if let Fault::Full(room) = &mut self.fault {
             *room = room.checked_sub(len).ok_or(StoreError::Full { len: Some(len) })?;
         }
@@ -248,7 +248,7 @@ impl ObjectSink for Sink {
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.store.pause().await;
-            self.store.inner.lock().take(chunk.len() as u64)?;
+            self.store.inner.lock().take_space(chunk.len() as u64)?;
             self.body.extend_from_slice(&chunk);
             Ok(())
         })

@@ -19,7 +19,7 @@ pub(crate) fn steady_time(now: Instant) -> Duration {
 }
 
 /// Sleeps until the next multiple of `period`.
-pub(crate) async fn next_period(period: Duration) {
+pub(crate) async fn sleep_until_next_period(period: Duration) {
     let now = Instant::now();
     sleep_until(now + rest_of_period(steady_time(now), period)).await;
 }

@@ -30,11 +30,11 @@ impl ChangedRows {
             + self.answers.len()
     }
 
-    pub(super) fn stored(&mut self, entry: &Arc<ObjectEntry>) {
+    pub(super) fn set_entry(&mut self, entry: &Arc<ObjectEntry>) {
         self.entries.insert(Arc::clone(&entry.key), Some(Arc::clone(entry)));
     }
 
-    pub(super) fn removed(&mut self, key: &Arc<str>) {
+    pub(super) fn remove_entry(&mut self, key: &Arc<str>) {
         self.entries.insert(Arc::clone(key), None);
     }
 
@@ -43,19 +43,19 @@ impl ChangedRows {
         self.entries.clear();
     }
 
-    pub(super) fn member(&mut self, id: RaftId, member: Option<Arc<Member>>) {
+    pub(super) fn set_member(&mut self, id: RaftId, member: Option<Arc<Member>>) {
         self.members.insert(id, member);
     }
 
-    pub(super) fn ticket(&mut self, hash: [u8; 32], ticket: Option<Ticket>) {
+    pub(super) fn set_ticket(&mut self, hash: [u8; 32], ticket: Option<Ticket>) {
         self.tickets.insert(hash, ticket);
     }
 
-    pub(super) fn window(&mut self, node: RaftId, window: Option<AnswerWindow>) {
+    pub(super) fn set_window(&mut self, node: RaftId, window: Option<AnswerWindow>) {
         self.windows.insert(node, window);
     }
 
-    pub(super) fn answer(&mut self, request: (RaftId, u64), outcome: Option<Outcome>) {
+    pub(super) fn set_answer(&mut self, request: (RaftId, u64), outcome: Option<Outcome>) {
         self.answers.insert(request, outcome);
     }
 }
@@ -77,8 +77,8 @@ pub(super) struct CommandEffects<'a> {
     pub(super) changes: &'a mut ChangedRows,
     pub(super) events: Vec<Event>,
     pub(super) forget: Vec<ObjectId>,
-    /// The command's unfinished work, which [`CatalogueState::go_on`](super::state::CatalogueState::go_on) runs in batches. `None` if no
-    /// work remains.
+    /// The command's unfinished work, which [`CatalogueState::continue_command`](super::state::CatalogueState::continue_command) runs in
+    /// batches. `None` if no work remains.
     pub(super) rest: Option<RemainingWork>,
     /// Number of entries that a prefix or tag purge has removed so far.
     pub(super) purged: u64,

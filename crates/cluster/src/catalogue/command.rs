@@ -6,8 +6,8 @@
 //! Validating an archive does not check its type: the same bytes can be valid archives of two types. So version and fingerprint (a checksum
 //! of all limits and of one archived example of each operation) precede the archive, and `kind` names its operation once more.
 //!
-//! A command that purges or does nothing may have an *attachment* for the program, between header and archive: `ATTACHED`, a length
-//! u32, and its bytes. An archive is read from its end, so a release that knows no attachments passes over them.
+//! A command that purges or does nothing may have an *attachment* for the program, between header and archive: `ATTACHMENT_MARKER`, a
+//! length u32, and its bytes. An archive is read from its end, so a release that knows no attachments passes over them.
 use std::cell::RefCell;
 use std::sync::LazyLock;
 
@@ -16,7 +16,9 @@ use straightway_wire::crc32c;
 
 use super::archive::{FORMAT, append, view};
 use super::limits;
-use super::op::{ArchivedCommand, ArchivedOp, Command, PurgeScope, RequestId, SOFT_BOOT, examples};
+use super::op::{
+    ArchivedCommand, ArchivedOp, Command, PurgeScope, RequestId, SOFT_PURGE_BOOT, examples,
+};
 use crate::error::ClusterError;
 
 /// Length of the header that precedes a command's rkyv archive, in bytes.
@@ -25,7 +27,7 @@ const MAGIC: u8 = 0xC7;
 
 /// The marker after a command's header that announces attached application data. In a command without an attachment, a string or member ID
 /// is at this offset. The marker is invalid as either, so a user-supplied purge key cannot imitate it.
-const ATTACHED: &[u8] = b"\xffattach\xff";
+const ATTACHMENT_MARKER: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;
 
@@ -65,8 +67,8 @@ impl Command {
     /// Encodes the command for the Raft log, together with the opaque application data in `attachment`. An empty attachment is omitted.
     pub(crate) fn encode_with(&self, attachment: &[u8]) -> Result<Bytes, ClusterError> {
         SCRATCH.with(|scratch| match scratch.try_borrow_mut() {
-            Ok(mut scratch) => self.encode_by(attachment, &mut scratch),
-            Err(_) => self.encode_by(attachment, &mut Vec::new()),
+            Ok(mut scratch) => self.encode_with_scratch(attachment, &mut scratch),
+            Err(_) => self.encode_with_scratch(attachment, &mut Vec::new()),
         })
     }
 
@@ -82,7 +84,7 @@ impl Command {
         bytes.extend_from_slice(&[MAGIC, VERSION, self.op.kind(), FORMAT]);
         bytes.extend_from_slice(&FINGERPRINT.to_le_bytes());
         if !attachment.is_empty() {
-            bytes.extend_from_slice(ATTACHED);
+            bytes.extend_from_slice(ATTACHMENT_MARKER);
             bytes.extend_from_slice(
                 &u32::try_from(attachment.len()).unwrap_or(u32::MAX).to_le_bytes(),
             );
@@ -91,7 +93,11 @@ impl Command {
         append(self, bytes);
     }
 
-    fn encode_by(&self, attachment: &[u8], scratch: &mut Vec<u8>) -> Result<Bytes, ClusterError> {
+    fn encode_with_scratch(
+        &self,
+        attachment: &[u8],
+        scratch: &mut Vec<u8>,
+    ) -> Result<Bytes, ClusterError> {
         scratch.clear();
         self.append_to(attachment, scratch);
         // Check the archive itself, because that is what the log will hold.
@@ -124,7 +130,8 @@ impl Command {
 
     /// Returns the request ID and the attached application data of an encoded command, or `None` if nothing is attached.
     pub(crate) fn attachment_in(bytes: &[u8]) -> Option<(RequestId, &[u8])> {
-        let (len, rest) = bytes.get(HEADER_BYTES..)?.strip_prefix(ATTACHED)?.split_first_chunk()?;
+        let (len, rest) =
+            bytes.get(HEADER_BYTES..)?.strip_prefix(ATTACHMENT_MARKER)?.split_first_chunk()?;
         let command = Self::view(bytes)
             .ok()
             .filter(|command| matches!(command.op, ArchivedOp::Noop | ArchivedOp::Purge(_)))?;
@@ -133,7 +140,7 @@ impl Command {
 
     /// Whether the encoded purge is soft: it marks cached data as stale and leaves the catalogue unchanged.
     pub(crate) fn is_soft(bytes: &[u8]) -> bool {
-        Self::open(bytes).is_ok_and(|command| command.request.get().boot == SOFT_BOOT)
+        Self::open(bytes).is_ok_and(|command| command.request.get().boot == SOFT_PURGE_BOOT)
     }
 
     /// Returns the request ID of an encoded command, or `None` if `bytes` is not a command.

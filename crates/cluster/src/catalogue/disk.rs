@@ -22,9 +22,9 @@ use crate::error::{ClusterError, advice_for};
 /// The name of the catalogue's file in the data folder.
 pub const FILE: &str = "catalogue.redb";
 /// The name of the file that holds a snapshot while it is being received.
-const FILE_BESIDE: &str = "catalogue.redb.new";
+const STAGING_FILE: &str = "catalogue.redb.new";
 /// Bytes of redb's page cache. Only writing needs it, because reads are answered from the index in memory.
-const PAGE_CACHE: usize = 8 << 20;
+const PAGE_CACHE_BYTES: usize = 8 << 20;
 
 /// The location of the database.
 #[derive(Debug, Clone)]
@@ -42,25 +42,25 @@ impl DatabaseLocation {
         }
     }
 
-    fn damaged(&self, reason: String) -> ClusterError {
+    fn damaged_error(&self, reason: String) -> ClusterError {
         ClusterError::Corrupt { path: self.path(), offset: 0, reason }
     }
 
     /// Creates an empty staging database, into which a snapshot is received.
-    pub(super) fn beside(&self) -> Result<GuardedDatabase, ClusterError> {
+    pub(super) fn create_staging(&self) -> Result<GuardedDatabase, ClusterError> {
         let Self::Folder(folder) = self else {
             return self.open_database();
         };
-        self.clear_beside()?;
-        self.make(&folder.join(FILE_BESIDE))
+        self.remove_staging()?;
+        self.open_or_create(&folder.join(STAGING_FILE))
     }
 
     /// Removes the staging database of a received snapshot.
-    pub(super) fn clear_beside(&self) -> Result<(), ClusterError> {
+    pub(super) fn remove_staging(&self) -> Result<(), ClusterError> {
         let Self::Folder(folder) = self else {
             return Ok(());
         };
-        let path = folder.join(FILE_BESIDE);
+        let path = folder.join(STAGING_FILE);
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(ClusterError::file("remove", path)(error))
@@ -70,11 +70,11 @@ impl DatabaseLocation {
     }
 
     /// Replaces the active database with the staging database. The replacement survives a crash.
-    pub(super) fn replace(&self) -> Result<(), ClusterError> {
+    pub(super) fn promote_staging(&self) -> Result<(), ClusterError> {
         let Self::Folder(folder) = self else {
             return Ok(());
         };
-        let from = folder.join(FILE_BESIDE);
+        let from = folder.join(STAGING_FILE);
         let to = folder.join(FILE);
         File::open(&from)
             .and_then(|file| file.sync_all())
@@ -88,39 +88,43 @@ impl DatabaseLocation {
             Self::Folder(folder) => {
                 let path = folder.join(FILE);
                 let new = !path.exists();
-                let db = self.make(&path)?;
+                let db = self.open_or_create(&path)?;
                 if new {
                     sync_folder(folder)?;
                 }
                 Ok(db)
             }
             Self::Memory => Builder::new()
-                .set_cache_size(PAGE_CACHE)
+                .set_cache_size(PAGE_CACHE_BYTES)
                 .create_with_backend(InMemoryBackend::new())
                 .map(GuardedDatabase::new)
-                .map_err(failed("made")),
+                .map_err(map_redb_error("made")),
         }
     }
 
-    fn make(&self, path: &Path) -> Result<GuardedDatabase, ClusterError> {
-        Builder::new().set_cache_size(PAGE_CACHE).create(path).map(GuardedDatabase::new).map_err(
-            |error| match error {
+    fn open_or_create(&self, path: &Path) -> Result<GuardedDatabase, ClusterError> {
+        Builder::new()
+            .set_cache_size(PAGE_CACHE_BYTES)
+            .create(path)
+            .map(GuardedDatabase::new)
+            .map_err(|error| match error {
                 DatabaseError::DatabaseAlreadyOpen => ClusterError::Locked { path: path.into() },
-                DatabaseError::Storage(StorageError::Corrupted(reason)) => self.damaged(reason),
+                DatabaseError::Storage(StorageError::Corrupted(reason)) => {
+                    self.damaged_error(reason)
+                }
                 DatabaseError::Storage(StorageError::Io(error))
                     if matches!(
                         error.kind(),
                         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
                     ) =>
                 {
-                    self.damaged(error.to_string())
+                    self.damaged_error(error.to_string())
                 }
                 DatabaseError::Storage(StorageError::Io(error)) => {
                     ClusterError::file("open", path)(error)
                 }
-                other => failed("opened")(other),
-            },
-        )
+                other => map_redb_error("opened")(other),
+            })
     }
 }
 
@@ -131,7 +135,9 @@ fn sync_folder(folder: &Path) -> Result<(), ClusterError> {
 }
 
 /// Returns a closure that converts a redb error to [`ClusterError::Catalogue`]. `act` names the failed operation, such as `"written"`.
-pub(super) fn failed<E: Into<redb::Error>>(act: &'static str) -> impl Fn(E) -> ClusterError {
+pub(super) fn map_redb_error<E: Into<redb::Error>>(
+    act: &'static str,
+) -> impl Fn(E) -> ClusterError {
     move |error| {
         let error: redb::Error = error.into();
         let advice = if let redb::Error::Io(source) = &error { advice_for(source) } else { "" };
@@ -157,7 +163,7 @@ impl GuardedDatabase {
 
 impl Drop for GuardedDatabase {
     fn drop(&mut self) {
-        if let Err(reason) = guarded(|| drop(self.0.take())) {
+        if let Err(reason) = catch_redb_panic(|| drop(self.0.take())) {
             tracing::error!("the catalogue cannot be closed: {reason}");
         }
     }
@@ -181,9 +187,9 @@ impl CatalogueDisk {
         if let DatabaseLocation::Folder(folder) = &place {
             fs::create_dir_all(folder).map_err(ClusterError::file("create", folder))?;
         }
-        place.clear_beside()?;
-        let db = guarded(|| place.open_database())
-            .unwrap_or_else(|reason| Err(place.damaged(reason.into())))?;
+        place.remove_staging()?;
+        let db = catch_redb_panic(|| place.open_database())
+            .unwrap_or_else(|reason| Err(place.damaged_error(reason.into())))?;
         let state = load(&db, &place)?;
         let new = state.is_none();
         let mut disk = Self {
@@ -222,7 +228,7 @@ impl CatalogueDisk {
     }
 
     /// Fails if writing has failed before.
-    pub(super) fn healthy(&self) -> Result<(), ClusterError> {
+    pub(super) fn check_healthy(&self) -> Result<(), ClusterError> {
         match &self.failure {
             None => Ok(()),
             Some(first) => Err(ClusterError::Catalogue {
@@ -245,8 +251,8 @@ impl CatalogueDisk {
         changes: &ChangedRows,
         durability: Durability,
     ) -> Result<(), ClusterError> {
-        self.healthy()?;
-        guarded(|| self.write_rows(meta, counts, changes, durability))
+        self.check_healthy()?;
+        catch_redb_panic(|| self.write_rows(meta, counts, changes, durability))
             .unwrap_or_else(|reason| {
                 Err(ClusterError::Catalogue { act: "written", reason: reason.into() })
             })
@@ -261,56 +267,56 @@ impl CatalogueDisk {
         durability: Durability,
     ) -> Result<(), ClusterError> {
         let row = &mut self.row;
-        let txn = begin(&self.db, durability)?;
+        let txn = begin_write(&self.db, durability)?;
         if changes.cleared {
-            txn.delete_table(Table::Entries.definition()).map_err(failed("cleared"))?;
+            txn.delete_table(Table::Entries.definition()).map_err(map_redb_error("cleared"))?;
         }
         if changes.cleared || !changes.entries.is_empty() {
-            let mut table = open(&txn, Table::Entries)?;
+            let mut table = open_table(&txn, Table::Entries)?;
             for (key, entry) in &changes.entries {
                 put(&mut table, key.as_bytes(), entry.as_ref().map(|entry| row.entry(entry)))?;
             }
         }
         if !changes.members.is_empty() {
-            let mut table = open(&txn, Table::Members)?;
+            let mut table = open_table(&txn, Table::Members)?;
             for (id, member) in &changes.members {
                 let value = member.as_ref().map(|member| row.member(member));
                 put(&mut table, &node_key(*id), value)?;
             }
         }
         if !changes.tickets.is_empty() {
-            let mut table = open(&txn, Table::Tickets)?;
+            let mut table = open_table(&txn, Table::Tickets)?;
             for (hash, ticket) in &changes.tickets {
                 put(&mut table, hash, ticket.as_ref().map(|ticket| row.ticket(ticket)))?;
             }
         }
         if !changes.windows.is_empty() {
-            let mut table = open(&txn, Table::Windows)?;
+            let mut table = open_table(&txn, Table::Windows)?;
             for (node, window) in &changes.windows {
                 let value = window.map(|window| row.window(*node, window));
                 put(&mut table, &node_key(*node), value)?;
             }
         }
         if !changes.answers.is_empty() {
-            let mut table = open(&txn, Table::Answers)?;
+            let mut table = open_table(&txn, Table::Answers)?;
             for (request, outcome) in &changes.answers {
                 let value = outcome.map(|outcome| row.answer(*request, outcome));
                 put(&mut table, &request_key(*request), value)?;
             }
         }
-        put(&mut open(&txn, Table::Meta)?, STATE_KEY, Some(row.meta(meta, counts)))?;
-        txn.commit().map_err(failed("committed"))
+        put(&mut open_table(&txn, Table::Meta)?, STATE_KEY, Some(row.meta(meta, counts)))?;
+        txn.commit().map_err(map_redb_error("committed"))
     }
 
     /// Creates all tables, and the row that names the format.
     fn initialise(&mut self, meta: &CatalogueMeta) -> Result<(), ClusterError> {
-        let txn = begin(&self.db, Durability::Immediate)?;
+        let txn = begin_write(&self.db, Durability::Immediate)?;
         for table in Table::ALL {
-            open(&txn, table)?;
+            open_table(&txn, table)?;
         }
-        put(&mut open(&txn, Table::Meta)?, FORMAT_KEY, Some(self.row.format()))?;
-        put(&mut open(&txn, Table::Meta)?, STATE_KEY, Some(self.row.meta(meta, [0; 5])))?;
-        txn.commit().map_err(failed("committed"))
+        put(&mut open_table(&txn, Table::Meta)?, FORMAT_KEY, Some(self.row.format()))?;
+        put(&mut open_table(&txn, Table::Meta)?, STATE_KEY, Some(self.row.meta(meta, [0; 5])))?;
+        txn.commit().map_err(map_redb_error("committed"))
     }
 }
 
@@ -318,23 +324,23 @@ impl CatalogueDisk {
 pub(super) type WritableTable<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 
 /// Begins a write transaction with the given durability.
-pub(super) fn begin(
+pub(super) fn begin_write(
     db: &GuardedDatabase,
     durability: Durability,
 ) -> Result<WriteTransaction, ClusterError> {
-    let mut txn = db.get()?.begin_write().map_err(failed("written"))?;
-    txn.set_durability(durability).map_err(failed("written"))?;
+    let mut txn = db.get()?.begin_write().map_err(map_redb_error("written"))?;
+    txn.set_durability(durability).map_err(map_redb_error("written"))?;
     // Keeps the time to open the database after a crash independent of its size.
     txn.set_quick_repair(matches!(durability, Durability::Immediate));
     Ok(txn)
 }
 
 /// Opens a table for writing.
-pub(super) fn open(
+pub(super) fn open_table(
     txn: &WriteTransaction,
     table: Table,
 ) -> Result<WritableTable<'_>, ClusterError> {
-    txn.open_table(table.definition()).map_err(failed("opened"))
+    txn.open_table(table.definition()).map_err(map_redb_error("opened"))
 }
 
 /// Writes or removes a row.
@@ -347,16 +353,16 @@ pub(super) fn put(
         Some(value) => rows.insert(key, value).map(drop),
         None => rows.remove(key).map(drop),
     }
-    .map_err(failed("written"))
+    .map_err(map_redb_error("written"))
 }
 
 /// The error message for a database file whose corrupt pages made redb panic.
-const TORN: &str = "its pages do not hold together";
+const CORRUPT_PAGES_MESSAGE: &str = "its pages do not hold together";
 
 /// Runs `work` and converts a panic into an error, because redb panics on a corrupt file and that must not crash the node. After a panic,
 /// do not use any state that `work` modified.
-pub(super) fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, &'static str> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|_| TORN)
+pub(super) fn catch_redb_panic<T>(work: impl FnOnce() -> T) -> Result<T, &'static str> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|_| CORRUPT_PAGES_MESSAGE)
 }
 
 /// Reads the state. Returns `None` if nothing was ever written.
@@ -364,37 +370,40 @@ pub(super) fn load(
     db: &GuardedDatabase,
     place: &DatabaseLocation,
 ) -> Result<Option<CatalogueState>, ClusterError> {
-    guarded(|| read(db, place)).unwrap_or_else(|reason| Err(place.damaged(reason.into())))
+    catch_redb_panic(|| read(db, place))
+        .unwrap_or_else(|reason| Err(place.damaged_error(reason.into())))
 }
 
 fn read(
     db: &GuardedDatabase,
     place: &DatabaseLocation,
 ) -> Result<Option<CatalogueState>, ClusterError> {
-    let txn = db.get()?.begin_read().map_err(failed("read"))?;
-    if txn.list_tables().map_err(failed("read"))?.next().is_none() {
+    let txn = db.get()?.begin_read().map_err(map_redb_error("read"))?;
+    if txn.list_tables().map_err(map_redb_error("read"))?.next().is_none() {
         return Ok(None);
     }
     let mut loader = StateLoader::default();
     for table in Table::ALL {
         let rows = match txn.open_table(table.definition()) {
             Ok(rows) => rows,
-            Err(TableError::Storage(error)) => return Err(unreadable(place)(error)),
-            Err(other) => return Err(place.damaged(other.to_string())),
+            Err(TableError::Storage(error)) => return Err(map_read_error(place)(error)),
+            Err(other) => return Err(place.damaged_error(other.to_string())),
         };
-        for row in rows.iter().map_err(unreadable(place))? {
-            let (key, value) = row.map_err(unreadable(place))?;
-            loader.row(table, key.value(), value.value()).map_err(|why| place.damaged(why))?;
+        for row in rows.iter().map_err(map_read_error(place))? {
+            let (key, value) = row.map_err(map_read_error(place))?;
+            loader
+                .load_row(table, key.value(), value.value())
+                .map_err(|why| place.damaged_error(why))?;
         }
     }
-    loader.finish().map(Some).map_err(|why| place.damaged(why))
+    loader.finish().map(Some).map_err(|why| place.damaged_error(why))
 }
 
-fn unreadable(place: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError {
+fn map_read_error(place: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError {
     let place = place.clone();
     move |error| match error {
-        StorageError::Corrupted(reason) => place.damaged(reason),
-        other => failed("read")(other),
+        StorageError::Corrupted(reason) => place.damaged_error(reason),
+        other => map_redb_error("read")(other),
     }
 }
 
@@ -402,12 +411,13 @@ fn unreadable(place: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError
 mod tests {
     use std::io::ErrorKind::{PermissionDenied, StorageFull};
 
-    use super::{ClusterError, failed};
+    use super::{ClusterError, map_redb_error};
 
     #[test]
     fn only_a_full_data_folder_gets_the_advice_to_make_room() {
         for kind in [StorageFull, PermissionDenied] {
-            let of_catalogue = failed::<redb::Error>("committed")(redb::Error::Io(kind.into()));
+            let of_catalogue =
+                map_redb_error::<redb::Error>("committed")(redb::Error::Io(kind.into()));
             let of_file = ClusterError::file("write", "node.json")(kind.into());
             for error in [of_catalogue, of_file] {
                 assert_eq!(error.to_string().contains("make room"), kind == StorageFull, "{error}");

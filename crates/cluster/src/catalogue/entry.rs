@@ -109,7 +109,7 @@ impl<'a> From<&'a ObjectEntry> for EntryRecord<'a> {
 
 impl ArchivedEntryRecord<'_> {
     /// Converts the record into an [`ObjectEntry`]. `share` interns the content type, content encoding and tags.
-    pub(super) fn entry(
+    pub(super) fn to_entry(
         &self,
         key: Arc<str>,
         mut share: impl FnMut(&str) -> Arc<str>,

@@ -7,7 +7,7 @@ use super::entry::ObjectEntry;
 use crate::ids::{ObjectId, RaftId};
 
 /// Maximum number of interned content types and tags. Interning saves memory, because most entries use the same few strings.
-const SHARED_TEXTS: usize = 4096;
+const MAX_INTERNED_STRINGS: usize = 4096;
 
 /// Estimates an upper bound for the memory of one entry, including index overhead. `texts` has the lengths of the key, content type and
 /// content encoding, and `tags` the tag lengths. Interned strings count in full, so the result depends only on this entry.
@@ -102,7 +102,7 @@ impl EntryIndex {
     }
 
     /// Keys of the objects that bear a tag.
-    pub(super) fn tagged(&self, tag: &str) -> impl Iterator<Item = &Arc<str>> {
+    pub(super) fn keys_with_tag(&self, tag: &str) -> impl Iterator<Item = &Arc<str>> {
         let tag: Arc<str> = tag.into();
         let from = self.by_tag.range((Arc::clone(&tag), Arc::<str>::from(""))..);
         from.take_while(move |(found, _)| *found == tag).map(|(_, key)| key)
@@ -117,7 +117,7 @@ impl EntryIndex {
     }
 
     /// Iterates in log order over the under-replicated entries whose log index is in `indexes`.
-    pub(super) fn short(
+    pub(super) fn under_replicated(
         &self,
         indexes: impl RangeBounds<u64>,
     ) -> impl Iterator<Item = &Arc<ObjectEntry>> {
@@ -130,24 +130,24 @@ impl EntryIndex {
     }
 
     /// Number of entries with missing copies.
-    pub(super) fn short_len(&self) -> usize {
+    pub(super) fn under_replicated_len(&self) -> usize {
         self.short.len()
     }
 
     /// Interns `text`. Once the intern table is full, new strings are allocated but not remembered.
-    pub(super) fn share(&mut self, text: &str) -> Arc<str> {
+    pub(super) fn intern(&mut self, text: &str) -> Arc<str> {
         if let Some(known) = self.texts.get(text) {
             return Arc::clone(known);
         }
         let text: Arc<str> = text.into();
-        if self.texts.len() < SHARED_TEXTS {
+        if self.texts.len() < MAX_INTERNED_STRINGS {
             self.texts.insert(Arc::clone(&text));
         }
         text
     }
 
     /// Adds an entry. Its key must not be in the index yet.
-    pub(super) fn link(&mut self, entry: Arc<ObjectEntry>) {
+    pub(super) fn insert(&mut self, entry: Arc<ObjectEntry>) {
         let key = &entry.key;
         self.by_object.insert(entry.object, Arc::clone(key));
         for tag in entry.tags.iter() {
@@ -167,7 +167,7 @@ impl EntryIndex {
     }
 
     /// Removes the entry of a key.
-    pub(super) fn unlink(&mut self, key: &str) -> Option<Arc<ObjectEntry>> {
+    pub(super) fn remove(&mut self, key: &str) -> Option<Arc<ObjectEntry>> {
         let entry = self.by_key.remove(key)?;
         self.by_name.remove(key);
         self.by_object.remove(&entry.object);
@@ -185,7 +185,7 @@ impl EntryIndex {
     }
 
     /// Updates which members store a copy of `entry` and how many copies were evicted. Returns the updated entry.
-    pub(super) fn hold(
+    pub(super) fn set_holders(
         &mut self,
         entry: &Arc<ObjectEntry>,
         holders: Arc<[RaftId]>,

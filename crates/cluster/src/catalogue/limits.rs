@@ -44,69 +44,75 @@ pub(super) fn check(command: &ArchivedCommand) -> Result<(), ClusterError> {
     match &command.op {
         ArchivedOp::Noop | ArchivedOp::TicketIssued(_) | ArchivedOp::Forget(_) => Ok(()),
         ArchivedOp::Put(put) => check_put(put),
-        ArchivedOp::Remove(remove) => key(&remove.key),
+        ArchivedOp::Remove(remove) => check_key(&remove.key),
         ArchivedOp::Purge(purge) => check_purge(purge),
         ArchivedOp::Holders(holders) => {
-            at_most("objects gained", holders.gained.len(), IDS)?;
-            at_most("objects lost", holders.lost.len(), IDS)?;
-            at_most("damaged objects", holders.damaged.len(), IDS)
+            check_count("objects gained", holders.gained.len(), IDS)?;
+            check_count("objects lost", holders.lost.len(), IDS)?;
+            check_count("damaged objects", holders.damaged.len(), IDS)
         }
-        ArchivedOp::Expire(expire) => at_most("expired objects", expire.objects.len(), IDS),
-        ArchivedOp::Join(join) => member(&join.name, &join.addresses, &join.mesh, &join.http),
+        ArchivedOp::Expire(expire) => check_count("expired objects", expire.objects.len(), IDS),
+        ArchivedOp::Join(join) => check_member(&join.name, &join.addresses, &join.mesh, &join.http),
         ArchivedOp::MemberChanged(changed) => {
-            member(&changed.name, &changed.addresses, &changed.mesh, &changed.http)
+            check_member(&changed.name, &changed.addresses, &changed.mesh, &changed.http)
         }
     }
 }
 
 fn check_put(put: &ArchivedPut) -> Result<(), ClusterError> {
-    key(&put.key)?;
-    text("a content type", &put.content_type, TEXT)?;
-    text("a content coding", &put.content_encoding, TEXT)?;
-    at_most("tags", put.tags.len(), TAGS)?;
-    put.tags.iter().try_for_each(|tag| some("a tag", tag, TAG))?;
-    at_most("holders", put.holders.len(), HOLDERS)?;
-    at_most("copies", put.copies.into(), HOLDERS)
+    check_key(&put.key)?;
+    check_text_len("a content type", &put.content_type, TEXT)?;
+    check_text_len("a content coding", &put.content_encoding, TEXT)?;
+    check_count("tags", put.tags.len(), TAGS)?;
+    put.tags.iter().try_for_each(|tag| check_non_empty_text("a tag", tag, TAG))?;
+    check_count("holders", put.holders.len(), HOLDERS)?;
+    check_count("copies", put.copies.into(), HOLDERS)
 }
 
 fn check_purge(purge: &ArchivedPurge) -> Result<(), ClusterError> {
     match purge.scope {
-        ArchivedPurgeScope::Key => key(&purge.value),
-        ArchivedPurgeScope::Prefix => text("a prefix", &purge.value, KEY),
-        ArchivedPurgeScope::Tag => some("a tag", &purge.value, TAG),
-        ArchivedPurgeScope::All => text("what a purge of everything names", &purge.value, 0),
+        ArchivedPurgeScope::Key => check_key(&purge.value),
+        ArchivedPurgeScope::Prefix => check_text_len("a prefix", &purge.value, KEY),
+        ArchivedPurgeScope::Tag => check_non_empty_text("a tag", &purge.value, TAG),
+        ArchivedPurgeScope::All => {
+            check_text_len("what a purge of everything names", &purge.value, 0)
+        }
     }
 }
 
-fn member(
+fn check_member(
     name: &ArchivedString,
     addresses: &ArchivedVec<ArchivedString>,
     mesh: &ArchivedVec<ArchivedString>,
     http: &ArchivedString,
 ) -> Result<(), ClusterError> {
-    text("a member's name", name, TEXT)?;
-    text("a member's HTTP address", http, TEXT)?;
+    check_text_len("a member's name", name, TEXT)?;
+    check_text_len("a member's HTTP address", http, TEXT)?;
     for list in [addresses, mesh] {
-        at_most("addresses", list.len(), ADDRESSES)?;
-        list.iter().try_for_each(|address| some("an address", address, TEXT))?;
+        check_count("addresses", list.len(), ADDRESSES)?;
+        list.iter().try_for_each(|address| check_non_empty_text("an address", address, TEXT))?;
     }
     Ok(())
 }
 
-fn key(key: &ArchivedString) -> Result<(), ClusterError> {
-    some("a key", key, KEY)
+fn check_key(key: &ArchivedString) -> Result<(), ClusterError> {
+    check_non_empty_text("a key", key, KEY)
 }
 
-fn some(what: &str, value: &ArchivedString, limit: usize) -> Result<(), ClusterError> {
+fn check_non_empty_text(
+    what: &str,
+    value: &ArchivedString,
+    limit: usize,
+) -> Result<(), ClusterError> {
     if value.is_empty() {
-        return Err(refused(format!("{what} is empty")));
+        return Err(limit_error(format!("{what} is empty")));
     }
-    text(what, value, limit)
+    check_text_len(what, value, limit)
 }
 
-fn text(what: &str, value: &ArchivedString, limit: usize) -> Result<(), ClusterError> {
+fn check_text_len(what: &str, value: &ArchivedString, limit: usize) -> Result<(), ClusterError> {
     if value.len() > limit {
-        return Err(refused(format!(
+        return Err(limit_error(format!(
             "{what} has {} bytes, at most {limit} are allowed",
             value.len()
         )));
@@ -114,13 +120,13 @@ fn text(what: &str, value: &ArchivedString, limit: usize) -> Result<(), ClusterE
     Ok(())
 }
 
-fn at_most(what: &str, found: usize, limit: usize) -> Result<(), ClusterError> {
+fn check_count(what: &str, found: usize, limit: usize) -> Result<(), ClusterError> {
     if found > limit {
-        return Err(refused(format!("it names {found} {what}, at most {limit} are allowed")));
+        return Err(limit_error(format!("it names {found} {what}, at most {limit} are allowed")));
     }
     Ok(())
 }
 
-fn refused(reason: String) -> ClusterError {
+fn limit_error(reason: String) -> ClusterError {
     ClusterError::Invalid { what: "a command", reason }
 }

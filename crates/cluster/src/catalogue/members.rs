@@ -14,13 +14,13 @@ use super::{Bootstrap, limits};
 use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId, StorageId};
 
-fn strings(archived: &rkyv::vec::ArchivedVec<rkyv::string::ArchivedString>) -> Vec<String> {
+fn to_strings(archived: &rkyv::vec::ArchivedVec<rkyv::string::ArchivedString>) -> Vec<String> {
     archived.iter().map(|text| text.as_str().into()).collect()
 }
 
 impl CatalogueState {
     /// Builds the initial state of a new cluster, and the database rows to write for it.
-    pub(super) fn first(first: &Bootstrap) -> Result<(Self, ChangedRows), ClusterError> {
+    pub(super) fn bootstrap(first: &Bootstrap) -> Result<(Self, ChangedRows), ClusterError> {
         let Bootstrap { cluster, conf_state, key, storage, name, addresses, mesh, http } =
             first.clone();
         // Check the texts with the limits of `MemberChanged`.
@@ -50,7 +50,7 @@ impl CatalogueState {
         Ok((state, changes))
     }
 
-    pub(super) fn issue(
+    pub(super) fn issue_ticket(
         &mut self,
         issued: &ArchivedTicketIssued,
         effects: &mut CommandEffects<'_>,
@@ -64,7 +64,7 @@ impl CatalogueState {
             .collect();
         for hash in stale {
             self.tickets.remove(&hash);
-            effects.changes.ticket(hash, None);
+            effects.changes.set_ticket(hash, None);
         }
         if self.tickets.contains_key(&issued.hash) {
             return Outcome::Refused(Refusal::TicketUsed);
@@ -87,7 +87,7 @@ impl CatalogueState {
 
     fn set_ticket(&mut self, ticket: Ticket, effects: &mut CommandEffects<'_>) {
         self.tickets.insert(ticket.hash, ticket);
-        effects.changes.ticket(ticket.hash, Some(ticket));
+        effects.changes.set_ticket(ticket.hash, Some(ticket));
     }
 
     pub(super) fn join(
@@ -98,7 +98,7 @@ impl CatalogueState {
     ) -> Outcome {
         let key = NodeKey(ArchivedNodeKey::get(&join.key));
         let storage = StorageId(ArchivedStorageId::get(&join.storage));
-        let known = match self.known(key, storage) {
+        let known = match self.find_member(key, storage) {
             Ok(known) => known,
             Err(refusal) => return Outcome::Refused(refusal),
         };
@@ -132,7 +132,11 @@ impl CatalogueState {
     }
 
     /// Finds the member that has both this public key and this log ID. Fails if a member matches only one of the two.
-    fn known(&self, key: NodeKey, storage: StorageId) -> Result<Option<Arc<Member>>, Refusal> {
+    fn find_member(
+        &self,
+        key: NodeKey,
+        storage: StorageId,
+    ) -> Result<Option<Arc<Member>>, Refusal> {
         for member in self.members.values() {
             match (member.key == key, member.storage == storage) {
                 (true, true) => return Ok(Some(Arc::clone(member))),
@@ -161,8 +165,8 @@ impl CatalogueState {
             key: NodeKey(ArchivedNodeKey::get(&join.key)),
             storage: StorageId(ArchivedStorageId::get(&join.storage)),
             name: join.name.as_str().into(),
-            addresses: strings(&join.addresses),
-            mesh: strings(&join.mesh),
+            addresses: to_strings(&join.addresses),
+            mesh: to_strings(&join.mesh),
             http: join.http.as_str().into(),
             role: ticket.role,
             ticket: ticket.hash,
@@ -175,7 +179,7 @@ impl CatalogueState {
 
     fn set_member(&mut self, member: &Arc<Member>, effects: &mut CommandEffects<'_>) {
         self.members.insert(member.id, Arc::clone(member));
-        effects.changes.member(member.id, Some(Arc::clone(member)));
+        effects.changes.set_member(member.id, Some(Arc::clone(member)));
     }
 
     pub(super) fn change_member(
@@ -188,8 +192,8 @@ impl CatalogueState {
         };
         let after = Arc::new(Member {
             name: changed.name.as_str().into(),
-            addresses: strings(&changed.addresses),
-            mesh: strings(&changed.mesh),
+            addresses: to_strings(&changed.addresses),
+            mesh: to_strings(&changed.mesh),
             http: changed.http.as_str().into(),
             ..Member::clone(member)
         });
@@ -212,7 +216,7 @@ impl CatalogueState {
             return Outcome::Refused(Refusal::LastMember);
         }
         if let Some(member) = self.members.remove(&id) {
-            effects.changes.member(id, None);
+            effects.changes.set_member(id, None);
             effects.events.push(Event::Left(member));
         }
         self.requests.drop_node(id, effects.changes);

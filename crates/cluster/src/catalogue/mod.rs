@@ -40,7 +40,7 @@ pub use entry::ObjectEntry as Entry;
 pub(crate) use index::entry_memory;
 #[doc(hidden)]
 pub use op::PurgeScope as Scope;
-pub(crate) use op::SOFT_BOOT;
+pub(crate) use op::SOFT_PURGE_BOOT;
 pub use op::{
     ArchivedCommand, ArchivedOp, Command, Condition, Expire, Forget, Holders, Join, MemberChanged,
     Op, Purge, PurgeScope, Put, Remove, RequestId, Role, TicketIssued,
@@ -181,7 +181,7 @@ impl Catalogue {
                 ),
             });
         }
-        let (state, changes) = CatalogueState::first(first)?;
+        let (state, changes) = CatalogueState::bootstrap(first)?;
         disk.write(&state.meta, state.counts(), &changes, Durability::Immediate)?;
         let index = state.meta.applied.index;
         *self.shared.state.write() = state;
@@ -200,13 +200,13 @@ impl Catalogue {
     pub fn apply(&self, batch: &[Input<'_>]) -> (Vec<Applied>, Result<(), ClusterError>) {
         let mut disk = self.shared.disk.lock();
         let mut applied = Vec::with_capacity(batch.len());
-        let mut stopped = disk.healthy();
+        let mut stopped = disk.check_healthy();
         let mut bytes = 0;
         for input in batch {
             if stopped.is_err() {
                 break;
             }
-            match self.step(input, disk.pending()) {
+            match self.apply_in_memory(input, disk.pending()) {
                 Ok(done) => applied.extend(done),
                 Err(error) => stopped = Err(error),
             }
@@ -232,10 +232,10 @@ impl Catalogue {
         if disk.pending().rows() < rows {
             return Ok(());
         }
-        self.write_by(&mut disk, Durability::None).map(drop)
+        self.write_pending(&mut disk, Durability::None).map(drop)
     }
 
-    fn write_by(
+    fn write_pending(
         &self,
         disk: &mut CatalogueDisk,
         durability: Durability,
@@ -251,7 +251,7 @@ impl Catalogue {
 
     /// Applies one entry to the state in memory. Readers may run in the middle of a command that changes many entries, and see some of the
     /// changes. The applied index is published after all of them.
-    fn step(
+    fn apply_in_memory(
         &self,
         input: &Input<'_>,
         changes: &mut ChangedRows,
@@ -278,12 +278,12 @@ impl Catalogue {
                 let mut effects = CommandEffects::new(changes);
                 let (request, duplicate, outcome) = match Command::open(bytes) {
                     Ok(command) => {
-                        let executed = state.execute(index, command, &mut effects);
+                        let executed = state.start_command(index, command, &mut effects);
                         while effects.rest.is_some() {
                             RwLockWriteGuard::bump(&mut state);
-                            state.go_on(&mut effects);
+                            state.continue_command(&mut effects);
                         }
-                        let outcome = state.settle(&executed, &mut effects);
+                        let outcome = state.finish_command(&executed, &mut effects);
                         (Some(executed.request), executed.duplicate, outcome)
                     }
                     Err(UnreadableCommand::Malformed(_)) => {
@@ -312,7 +312,7 @@ impl Catalogue {
     /// [`ClusterError::Catalogue`]. The node must stop.
     pub fn sync(&self) -> Result<u64, ClusterError> {
         let mut disk = self.shared.disk.lock();
-        let index = self.write_by(&mut disk, Durability::Immediate)?;
+        let index = self.write_pending(&mut disk, Durability::Immediate)?;
         self.shared.unsynced.store(0, Ordering::Relaxed);
         self.shared.durable.store(index, Ordering::Release);
         Ok(index)
@@ -339,7 +339,7 @@ impl Catalogue {
     /// [`ClusterError::Catalogue`].
     pub fn snapshot(&self) -> Result<SnapshotWriter, ClusterError> {
         let mut disk = self.shared.disk.lock();
-        self.write_by(&mut disk, Durability::None)?;
+        self.write_pending(&mut disk, Durability::None)?;
         SnapshotWriter::new(disk.database())
     }
 
@@ -382,7 +382,7 @@ impl Catalogue {
             return refused("it is empty".into());
         };
         // After a failure it is not known which of the two files the folder names, so the node must start again.
-        disk.place().replace().inspect_err(|error| disk.fail(error))?;
+        disk.place().promote_staging().inspect_err(|error| disk.fail(error))?;
         disk.swap(db);
         let forget = {
             let old = self.shared.state.read();

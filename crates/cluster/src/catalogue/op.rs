@@ -33,7 +33,7 @@ pub struct RequestId {
 /// A reserved value of [`RequestId::boot`] that marks a soft purge, which makes cached data stale instead of deleting it. Real boot
 /// counters start at 1, so the catalogue rejects the request as outdated and stays unchanged. Members still apply the purge to cached data
 /// that the catalogue does not track. Releases without soft purges delete that data instead.
-pub(crate) const SOFT_BOOT: u64 = 0;
+pub(crate) const SOFT_PURGE_BOOT: u64 = 0;
 
 impl ArchivedRequestId {
     /// The archived id as a [`RequestId`].

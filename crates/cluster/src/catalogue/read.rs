@@ -36,7 +36,7 @@ impl Catalogue {
 
     /// Whether `request` comes from a member and has not been applied or become too old. A request that is proposed twice takes effect only
     /// once.
-    pub(crate) fn is_new(&self, request: RequestId) -> bool {
+    pub(crate) fn is_new_request(&self, request: RequestId) -> bool {
         let state = self.shared.state.read();
         state.members.contains_key(&request.node)
             && state.requests.look_up(request) == RequestState::New
@@ -60,7 +60,7 @@ impl Catalogue {
 
     /// Lists up to `limit` under-replicated entries ([`ObjectEntry::missing`]) whose log index is in `indexes`, in log order.
     pub fn short(&self, indexes: impl RangeBounds<u64>, limit: usize) -> Vec<Arc<ObjectEntry>> {
-        self.shared.state.read().index.short(indexes).take(limit).cloned().collect()
+        self.shared.state.read().index.under_replicated(indexes).take(limit).cloned().collect()
     }
 
     /// Counts how often an entry's number of missing copies has increased. A changed value means that more entries may need repair. The
@@ -71,7 +71,7 @@ impl Catalogue {
 
     /// Number of entries with missing copies.
     pub fn short_len(&self) -> usize {
-        self.shared.state.read().index.short_len()
+        self.shared.state.read().index.under_replicated_len()
     }
 
     /// At most `limit` objects whose lifetime has ended, for [`Expire`](super::Expire).

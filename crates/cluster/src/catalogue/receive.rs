@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use redb::{Durability, WriteTransaction};
 
-use super::disk::{self, GuardedDatabase, begin, failed, open, put};
+use super::disk::{self, GuardedDatabase, begin_write, map_redb_error, open_table, put};
 use super::limits;
-use super::rows::{self, FORMAT_KEY, STATE_KEY, Table, VALUE};
+use super::rows::{self, FORMAT_KEY, MAX_VALUE_BYTES, STATE_KEY, Table};
 use super::snapshot::{
-    CatalogueMark, END, HEADER_BYTES, MAGIC, Manifest, ROW_HEADER_BYTES, SUM_BYTES, VERSION,
+    CatalogueMark, END_MARKER, HEADER_BYTES, MAGIC, Manifest, ROW_HEADER_BYTES, SUM_BYTES, VERSION,
     invalid, mark_of,
 };
 use crate::error::ClusterError;
@@ -32,7 +32,7 @@ pub(super) struct SnapshotSlot {
 impl Drop for SnapshotSlot {
     fn drop(&mut self) {
         // If removing it fails, the next start removes it.
-        if let Err(error) = self.place.clear_beside() {
+        if let Err(error) = self.place.remove_staging() {
             tracing::warn!(%error, "an unused snapshot could not be removed");
         }
         self.receiving.store(false, Ordering::Release);
@@ -71,10 +71,10 @@ struct RowPosition {
 
 impl SnapshotReader {
     pub(super) fn new(slot: SnapshotSlot) -> Result<Self, ClusterError> {
-        let db = slot.place.beside()?;
-        let txn = begin(&db, Durability::None)?;
+        let db = slot.place.create_staging()?;
+        let txn = begin_write(&db, Durability::None)?;
         for table in Table::ALL {
-            open(&txn, table)?;
+            open_table(&txn, table)?;
         }
         Ok(Self {
             txn: Some(txn),
@@ -102,7 +102,9 @@ impl SnapshotReader {
         bytes.extend_from_slice(chunk);
         let mut at = 0;
         let mut rows = Vec::new();
-        while let Some(taken) = self.step(bytes.get(at..).unwrap_or_default(), at, &mut rows)? {
+        while let Some(taken) =
+            self.parse_next(bytes.get(at..).unwrap_or_default(), at, &mut rows)?
+        {
             at += taken;
         }
         self.store(&bytes, &rows)?;
@@ -119,7 +121,7 @@ impl SnapshotReader {
     }
 
     /// Parses the next header, row or end marker. Returns its length in bytes, or `None` if it is incomplete or the snapshot has ended.
-    fn step(
+    fn parse_next(
         &mut self,
         bytes: &[u8],
         at: usize,
@@ -128,7 +130,8 @@ impl SnapshotReader {
         if self.ended {
             return Ok(None);
         }
-        let whole = if self.begun { self.row(bytes, at, rows)? } else { self.header(bytes)? };
+        let whole =
+            if self.begun { self.parse_row(bytes, at, rows)? } else { self.parse_header(bytes)? };
         let Some(len) = whole else {
             return Ok(None);
         };
@@ -138,7 +141,7 @@ impl SnapshotReader {
         Ok(Some(len))
     }
 
-    fn header(&mut self, bytes: &[u8]) -> Result<Option<usize>, ClusterError> {
+    fn parse_header(&mut self, bytes: &[u8]) -> Result<Option<usize>, ClusterError> {
         let Some((head, _)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
@@ -154,14 +157,14 @@ impl SnapshotReader {
         Ok(Some(HEADER_BYTES))
     }
 
-    fn row(
+    fn parse_row(
         &mut self,
         bytes: &[u8],
         at: usize,
         rows: &mut Vec<RowPosition>,
     ) -> Result<Option<usize>, ClusterError> {
-        if bytes.first() == Some(&END) {
-            return self.end(bytes);
+        if bytes.first() == Some(&END_MARKER) {
+            return self.parse_trailer(bytes);
         }
         let Some((&[table, k0, k1, v0, v1, v2, v3], rest)) =
             bytes.split_first_chunk::<ROW_HEADER_BYTES>()
@@ -170,7 +173,7 @@ impl SnapshotReader {
         };
         let key_len = usize::from(u16::from_le_bytes([k0, k1]));
         let value_len = usize::try_from(u32::from_le_bytes([v0, v1, v2, v3])).unwrap_or(usize::MAX);
-        if key_len > limits::KEY || value_len > VALUE {
+        if key_len > limits::KEY || value_len > MAX_VALUE_BYTES {
             return Err(invalid("a row is over the length limit"));
         }
         let table = Table::from_number(table)
@@ -182,15 +185,15 @@ impl SnapshotReader {
             return Ok(None);
         };
         self.table = table;
-        self.check(table, key, value)?;
+        self.check_row(table, key, value)?;
         let key = at + ROW_HEADER_BYTES..at + ROW_HEADER_BYTES + key_len;
         let value = key.end..key.end + value_len;
         rows.push(RowPosition { table, key, value });
         Ok(Some(ROW_HEADER_BYTES + key_len + value_len))
     }
 
-    fn check(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), ClusterError> {
-        let archive = rows::open(key, value)
+    fn check_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), ClusterError> {
+        let archive = rows::verify_row(key, value)
             .ok_or_else(|| invalid(format!("a row of table {} is damaged", table.name())))?;
         if (table, key) == (Table::Meta, STATE_KEY) {
             let (meta, _) =
@@ -207,7 +210,7 @@ impl SnapshotReader {
     /// Writes rows that were found in `bytes`, table by table.
     fn store(&mut self, bytes: &[u8], rows: &[RowPosition]) -> Result<(), ClusterError> {
         if self.txn.is_none() {
-            self.txn = Some(begin(&self.db, Durability::None)?);
+            self.txn = Some(begin_write(&self.db, Durability::None)?);
         }
         let Some(txn) = &self.txn else {
             return Ok(());
@@ -216,7 +219,7 @@ impl SnapshotReader {
             let Some(first) = of_one.first() else {
                 continue;
             };
-            let mut table = open(txn, first.table)?;
+            let mut table = open_table(txn, first.table)?;
             for RowPosition { key, value, .. } in of_one {
                 self.uncommitted += key.len() + value.len();
                 let key = bytes.get(key.clone()).unwrap_or_default();
@@ -226,11 +229,11 @@ impl SnapshotReader {
         Ok(())
     }
 
-    fn end(&mut self, bytes: &[u8]) -> Result<Option<usize>, ClusterError> {
+    fn parse_trailer(&mut self, bytes: &[u8]) -> Result<Option<usize>, ClusterError> {
         let Some(found) = bytes.get(1..=SUM_BYTES) else {
             return Ok(None);
         };
-        self.hasher.update(&[END]);
+        self.hasher.update(&[END_MARKER]);
         let sum = self.hasher.finalize();
         if sum.as_bytes() != found {
             return Err(invalid("its sum is wrong: it was damaged on its way"));
@@ -246,9 +249,9 @@ impl SnapshotReader {
             return Ok(());
         };
         let mut txn = txn;
-        txn.set_durability(durability).map_err(failed("written"))?;
+        txn.set_durability(durability).map_err(map_redb_error("written"))?;
         txn.set_quick_repair(matches!(durability, Durability::Immediate));
-        txn.commit().map_err(failed("committed"))
+        txn.commit().map_err(map_redb_error("committed"))
     }
 
     /// Ends the snapshot and makes it durable.
@@ -260,7 +263,7 @@ impl SnapshotReader {
             return Err(invalid(format!("it ends after {} bytes, in the middle", self.taken)));
         };
         if self.txn.is_none() {
-            self.txn = Some(begin(&self.db, Durability::Immediate)?);
+            self.txn = Some(begin_write(&self.db, Durability::Immediate)?);
         }
         self.commit(Durability::Immediate)?;
         let manifest = Manifest { mark, len: self.taken, blake3: self.blake3 };

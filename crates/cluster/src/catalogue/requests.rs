@@ -65,26 +65,26 @@ impl AnsweredRequests {
         }
         let answers = self.nodes.entry(node).or_insert_with(|| {
             let window = AnswerWindow { boot, floor: 0 };
-            changes.window(node, Some(window));
+            changes.set_window(node, Some(window));
             Answers { window, by_serial: BTreeMap::new() }
         });
         answers.by_serial.insert(serial, outcome);
-        changes.answer((node, serial), Some(outcome));
+        changes.set_answer((node, serial), Some(outcome));
         while answers.by_serial.len() > limits::WINDOW
             && let Some((oldest, _)) = answers.by_serial.pop_first()
         {
             answers.window.floor = oldest.saturating_add(1);
-            changes.answer((node, oldest), None);
-            changes.window(node, Some(answers.window));
+            changes.set_answer((node, oldest), None);
+            changes.set_window(node, Some(answers.window));
         }
     }
 
     /// Drops the remembered request outcomes of member `node`.
     pub(super) fn drop_node(&mut self, node: RaftId, changes: &mut ChangedRows) {
         if let Some(answers) = self.nodes.remove(&node) {
-            changes.window(node, None);
+            changes.set_window(node, None);
             for serial in answers.by_serial.into_keys() {
-                changes.answer((node, serial), None);
+                changes.set_answer((node, serial), None);
             }
         }
     }

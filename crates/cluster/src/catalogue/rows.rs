@@ -23,7 +23,7 @@ pub(super) const FORMAT_KEY: &[u8] = b"format";
 /// Key of the row that holds the [`CatalogueMeta`].
 pub(super) const STATE_KEY: &[u8] = b"state";
 /// Maximum length of a row's value in bytes.
-pub(super) const VALUE: usize = 256 * 1024;
+pub(super) const MAX_VALUE_BYTES: usize = 256 * 1024;
 const SUM_BYTES: usize = 4;
 
 /// The tables, in the order in which their rows are read and sent.
@@ -77,7 +77,7 @@ struct MetaRecord {
 }
 
 /// Returns the identifier of this build's row format: magic bytes, the version, and a checksum that changes with the layout of any row.
-pub(super) fn format() -> [u8; 10] {
+pub(super) fn format_id() -> [u8; 10] {
     let mut bytes = Vec::new();
     let [_, Op::Put(put), ..] = examples() else {
         return [0; 10];
@@ -119,7 +119,7 @@ pub(super) fn format() -> [u8; 10] {
     format
 }
 
-fn sum(key: &[u8], archive: &[u8]) -> [u8; SUM_BYTES] {
+fn row_checksum(key: &[u8], archive: &[u8]) -> [u8; SUM_BYTES] {
     let mut sum = Crc32c::default();
     sum.update(key);
     sum.update(archive);
@@ -129,7 +129,7 @@ fn sum(key: &[u8], archive: &[u8]) -> [u8; SUM_BYTES] {
 /// Builds a row's stored value by adding a checksum to `archive`.
 #[cfg(test)]
 pub(super) fn sealed(key: &[u8], archive: &[u8]) -> Vec<u8> {
-    [archive, &sum(key, archive)].concat()
+    [archive, &row_checksum(key, archive)].concat()
 }
 
 /// Encodes the values of rows, reusing its memory.
@@ -139,21 +139,21 @@ pub(super) struct RowEncoder {
 }
 
 impl RowEncoder {
-    fn make(&mut self, key: &[u8], record: &impl Archivable) -> &[u8] {
+    fn encode(&mut self, key: &[u8], record: &impl Archivable) -> &[u8] {
         self.value.clear();
         append(record, &mut self.value);
         self.seal(key)
     }
 
     fn seal(&mut self, key: &[u8]) -> &[u8] {
-        let sum = sum(key, &self.value);
+        let sum = row_checksum(key, &self.value);
         self.value.extend_from_slice(&sum);
         &self.value
     }
 
     pub(super) fn format(&mut self) -> &[u8] {
         self.value.clear();
-        self.value.extend_from_slice(&format());
+        self.value.extend_from_slice(&format_id());
         self.seal(FORMAT_KEY)
     }
 
@@ -166,27 +166,27 @@ impl RowEncoder {
             counts,
             conf_state: meta.conf_state.to_vec(),
         };
-        self.make(STATE_KEY, &record)
+        self.encode(STATE_KEY, &record)
     }
 
     pub(super) fn entry(&mut self, entry: &ObjectEntry) -> &[u8] {
-        self.make(entry.key.as_bytes(), &EntryRecord::from(entry))
+        self.encode(entry.key.as_bytes(), &EntryRecord::from(entry))
     }
 
     pub(super) fn member(&mut self, member: &Member) -> &[u8] {
-        self.make(&node_key(member.id), member)
+        self.encode(&node_key(member.id), member)
     }
 
     pub(super) fn ticket(&mut self, ticket: &Ticket) -> &[u8] {
-        self.make(&ticket.hash, ticket)
+        self.encode(&ticket.hash, ticket)
     }
 
     pub(super) fn window(&mut self, node: RaftId, window: AnswerWindow) -> &[u8] {
-        self.make(&node_key(node), &window)
+        self.encode(&node_key(node), &window)
     }
 
     pub(super) fn answer(&mut self, request: (RaftId, u64), outcome: Outcome) -> &[u8] {
-        self.make(&request_key(request), &outcome)
+        self.encode(&request_key(request), &outcome)
     }
 }
 
@@ -235,9 +235,9 @@ impl CatalogueState {
 }
 
 /// Verifies the checksum of a stored row and returns its archive. Returns `None` on a mismatch.
-pub(super) fn open<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn verify_row<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (archive, found) = value.split_last_chunk::<SUM_BYTES>()?;
-    (*found == sum(key, archive)).then_some(archive)
+    (*found == row_checksum(key, archive)).then_some(archive)
 }
 
 /// Why rows are refused.
@@ -254,15 +254,25 @@ pub(super) struct StateLoader {
 
 impl StateLoader {
     /// Verifies a row's checksum, decodes the row and adds it to the state.
-    pub(super) fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowError> {
-        let archive = open(key, value)
+    pub(super) fn load_row(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), RowError> {
+        let archive = verify_row(key, value)
             .ok_or_else(|| format!("the checksum of a row of table {} is wrong", table.name()))?;
-        self.take(table, key, archive)
+        self.insert_archived(table, key, archive)
             .ok_or_else(|| format!("a row of table {} is not a valid record", table.name()))?
     }
 
     /// Adds a row to the state. Returns `None` if the archive is not valid, or is under the wrong key.
-    fn take(&mut self, table: Table, key: &[u8], archive: &[u8]) -> Option<Result<(), RowError>> {
+    fn insert_archived(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        archive: &[u8],
+    ) -> Option<Result<(), RowError>> {
         match table {
             Table::Meta if key == FORMAT_KEY => {
                 self.format = true;
@@ -276,21 +286,21 @@ impl StateLoader {
             Table::Entries => {
                 let key = std::str::from_utf8(key).ok()?.into();
                 let record = view::<ArchivedEntryRecord<'static>>(archive)?;
-                let entry = record.entry(key, |text| self.state.index.share(text));
+                let entry = record.to_entry(key, |text| self.state.index.intern(text));
                 if self.state.index.by_object(entry.object).is_some() {
                     return Some(Err("two keys have the same object".into()));
                 }
-                self.state.index.link(entry.into());
+                self.state.index.insert(entry.into());
             }
             Table::Members => {
-                let member: Member = rebuild::<Member, ArchivedMember>(archive)?;
+                let member: Member = deserialize_archive::<Member, ArchivedMember>(archive)?;
                 if key != node_key(member.id) || member.id >= self.state.meta.next_id {
                     return None;
                 }
                 self.state.members.insert(member.id, member.into());
             }
             Table::Tickets => {
-                let ticket: Ticket = rebuild::<Ticket, ArchivedTicket>(archive)?;
+                let ticket: Ticket = deserialize_archive::<Ticket, ArchivedTicket>(archive)?;
                 if key != ticket.hash {
                     return None;
                 }
@@ -298,13 +308,13 @@ impl StateLoader {
             }
             Table::Windows => {
                 let node = RaftId::from_be_bytes(key.try_into().ok()?);
-                let window = rebuild::<AnswerWindow, ArchivedAnswerWindow>(archive)?;
+                let window = deserialize_archive::<AnswerWindow, ArchivedAnswerWindow>(archive)?;
                 self.state.requests.restore_window(node, window);
             }
             Table::Answers => {
                 let (node, serial) = key.split_first_chunk::<8>()?;
                 let serial = u64::from_be_bytes(serial.try_into().ok()?);
-                let outcome = rebuild::<Outcome, ArchivedOutcome>(archive)?;
+                let outcome = deserialize_archive::<Outcome, ArchivedOutcome>(archive)?;
                 let node = RaftId::from_be_bytes(*node);
                 if !self.state.requests.restore_answer(node, serial, outcome) {
                     return None;
@@ -328,7 +338,7 @@ impl StateLoader {
     }
 }
 
-fn rebuild<T, A>(archive: &[u8]) -> Option<T>
+fn deserialize_archive<T, A>(archive: &[u8]) -> Option<T>
 where
     A: rkyv::Portable
         + for<'a> rkyv::bytecheck::CheckBytes<rkyv::api::low::LowValidator<'a, rkyv::rancor::Failure>>
@@ -339,7 +349,7 @@ where
 
 /// Checks that the rows are of this build's format.
 pub(super) fn check_format(found: &[u8]) -> Result<(), RowError> {
-    let ours = format();
+    let ours = format_id();
     if found == ours {
         return Ok(());
     }

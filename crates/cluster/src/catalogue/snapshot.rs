@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use redb::{ReadTransaction, ReadableDatabase};
 
-use super::disk::{GuardedDatabase, failed, guarded};
+use super::disk::{GuardedDatabase, catch_redb_panic, map_redb_error};
 use super::rows::{self, STATE_KEY, Table};
 use super::state::CatalogueMeta;
 use crate::error::ClusterError;
@@ -23,7 +23,7 @@ pub(super) const MAGIC: [u8; 8] = *b"SWCATSNP";
 pub(super) const VERSION: u16 = 1;
 pub(super) const HEADER_BYTES: usize = 20;
 pub(super) const ROW_HEADER_BYTES: usize = 7;
-pub(super) const END: u8 = 0xFF;
+pub(super) const END_MARKER: u8 = 0xFF;
 pub(super) const SUM_BYTES: usize = 32;
 
 /// The last log position that a snapshot includes, and the Raft configuration at that position.
@@ -83,18 +83,18 @@ impl std::fmt::Debug for SnapshotWriter {
 
 impl SnapshotWriter {
     pub(super) fn new(db: Arc<GuardedDatabase>) -> Result<Self, ClusterError> {
-        let txn = db.get()?.begin_read().map_err(failed("read"))?;
-        let meta = txn.open_table(Table::Meta.definition()).map_err(failed("read"))?;
+        let txn = db.get()?.begin_read().map_err(map_redb_error("read"))?;
+        let meta = txn.open_table(Table::Meta.definition()).map_err(map_redb_error("read"))?;
         let mark = meta
             .get(STATE_KEY)
-            .map_err(failed("read"))?
-            .and_then(|row| rows::read_meta(rows::open(STATE_KEY, row.value())?))
+            .map_err(map_redb_error("read"))?
+            .and_then(|row| rows::read_meta(rows::verify_row(STATE_KEY, row.value())?))
             .map(|(meta, _)| mark_of(meta))
             .ok_or_else(|| invalid("the catalogue does not say what has been applied"))?;
         let mut ready = Vec::with_capacity(2 * CHUNK);
         ready.extend_from_slice(&MAGIC);
         ready.extend_from_slice(&VERSION.to_le_bytes());
-        ready.extend_from_slice(&rows::format());
+        ready.extend_from_slice(&rows::format_id());
         let mut writer = Self {
             rows: None,
             txn,
@@ -105,7 +105,7 @@ impl SnapshotWriter {
             sent: 0,
             manifest: None,
         };
-        writer.turn_to(Table::Meta)?;
+        writer.start_table(Table::Meta)?;
         Ok(writer)
     }
 
@@ -125,7 +125,7 @@ impl SnapshotWriter {
     /// [`ClusterError::Catalogue`], if the database cannot be read.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, ClusterError> {
         let torn = |reason: &str| ClusterError::Catalogue { act: "read", reason: reason.into() };
-        guarded(|| self.fill()).map_err(torn)??;
+        catch_redb_panic(|| self.fill()).map_err(torn)??;
         if self.ready.is_empty() {
             return Ok(None);
         }
@@ -143,9 +143,9 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    fn turn_to(&mut self, table: Table) -> Result<(), ClusterError> {
-        let open = self.txn.open_table(table.definition()).map_err(failed("read"))?;
-        self.rows = Some((table, open.range::<&[u8]>(..).map_err(failed("read"))?));
+    fn start_table(&mut self, table: Table) -> Result<(), ClusterError> {
+        let open = self.txn.open_table(table.definition()).map_err(map_redb_error("read"))?;
+        self.rows = Some((table, open.range::<&[u8]>(..).map_err(map_redb_error("read"))?));
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl SnapshotWriter {
         };
         let table = *table;
         if let Some(row) = rows.next() {
-            let (key, value) = row.map_err(failed("read"))?;
+            let (key, value) = row.map_err(map_redb_error("read"))?;
             let key = key.value();
             let value = value.value();
             let too_long = |_| invalid("a row is longer than a snapshot can hold");
@@ -168,13 +168,13 @@ impl SnapshotWriter {
             self.ready.extend_from_slice(&value_len.to_le_bytes());
             self.ready.extend_from_slice(key);
             self.ready.extend_from_slice(value);
-            self.count(from);
+            self.hash_and_count(from);
         } else if let Some(next) = Table::from_number(table as u8 + 1) {
-            self.turn_to(next)?;
+            self.start_table(next)?;
         } else {
             self.rows = None;
-            self.ready.push(END);
-            self.count(from);
+            self.ready.push(END_MARKER);
+            self.hash_and_count(from);
             let blake3 = *self.hasher.finalize().as_bytes();
             self.ready.extend_from_slice(&blake3);
             let len = self.sent + SUM_BYTES as u64;
@@ -184,7 +184,7 @@ impl SnapshotWriter {
     }
 
     /// Adds the buffered bytes from offset `from` onward to the snapshot's checksum and length.
-    fn count(&mut self, from: usize) {
+    fn hash_and_count(&mut self, from: usize) {
         let appended = self.ready.get(from..).unwrap_or_default();
         self.hasher.update(appended);
         self.sent += appended.len() as u64;

@@ -21,7 +21,7 @@ use crate::error::ClusterError;
 use crate::ids::{ClusterId, ObjectId, RaftId};
 
 /// Number of entries that a long-running command changes before it releases the lock for readers.
-const AT_ONCE: usize = 256;
+const ENTRIES_PER_BATCH: usize = 256;
 
 /// A position in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -71,8 +71,8 @@ pub(super) struct CatalogueState {
 }
 
 impl CatalogueState {
-    /// Starts a command. Call [`Self::go_on`] while work remains, then [`Self::settle`].
-    pub(super) fn execute(
+    /// Starts a command. Call [`Self::continue_command`] while work remains, then [`Self::finish_command`].
+    pub(super) fn start_command(
         &mut self,
         index: u64,
         command: &ArchivedCommand,
@@ -92,19 +92,19 @@ impl CatalogueState {
             RequestState::New if limits::check(command).is_err() => {
                 (false, Outcome::Refused(Refusal::Limit))
             }
-            RequestState::New => (false, self.perform(index, &command.op, effects)),
+            RequestState::New => (false, self.apply_op(index, &command.op, effects)),
         };
         if matches!(outcome, Outcome::Failed | Outcome::Refused(_))
             && let ArchivedOp::Put(put) = &command.op
         {
             // The put failed, so its bytes can be deleted.
-            self.forget_unless_known(ArchivedObjectId::get(&put.object), effects);
+            self.forget_if_unreferenced(ArchivedObjectId::get(&put.object), effects);
         }
         StartedCommand { request, duplicate: false, record: !known, outcome }
     }
 
     /// Finishes a fully executed command, and records its outcome to detect duplicates.
-    pub(super) fn settle(
+    pub(super) fn finish_command(
         &mut self,
         executed: &StartedCommand,
         effects: &mut CommandEffects<'_>,
@@ -141,7 +141,7 @@ impl CatalogueState {
         Ok(())
     }
 
-    fn perform(
+    fn apply_op(
         &mut self,
         index: u64,
         op: &ArchivedOp,
@@ -157,7 +157,7 @@ impl CatalogueState {
                 let objects = expire.objects.iter().map(ArchivedObjectId::get);
                 self.expire(expire.now_ms.to_native(), objects, effects)
             }
-            ArchivedOp::TicketIssued(issued) => self.issue(issued, effects),
+            ArchivedOp::TicketIssued(issued) => self.issue_ticket(issued, effects),
             ArchivedOp::Join(join) => self.join(index, join, effects),
             ArchivedOp::MemberChanged(changed) => self.change_member(changed, effects),
             ArchivedOp::Forget(forget) => self.forget_member(forget.id.to_native(), effects),
@@ -165,7 +165,12 @@ impl CatalogueState {
     }
 
     /// Evaluates a precondition for `key`. Returns `(an unexpired object exists, condition is met)`.
-    fn meets(&self, key: &str, condition: &ArchivedCondition, now_ms: u64) -> (bool, bool) {
+    fn evaluate_condition(
+        &self,
+        key: &str,
+        condition: &ArchivedCondition,
+        now_ms: u64,
+    ) -> (bool, bool) {
         let live = self.index.get(key).filter(|entry| entry.live(now_ms));
         let met = match condition {
             ArchivedCondition::Any => true,
@@ -195,11 +200,12 @@ impl CatalogueState {
         if holders.is_empty() {
             return Outcome::Refused(Refusal::UnknownMember);
         }
-        let (replaced, met) = self.meets(&put.key, &put.condition, put.now_ms.to_native());
+        let (replaced, met) =
+            self.evaluate_condition(&put.key, &put.condition, put.now_ms.to_native());
         if !met {
             return Outcome::Failed;
         }
-        let before = self.index.unlink(&put.key);
+        let before = self.index.remove(&put.key);
         let entry = Arc::new(ObjectEntry {
             key: before
                 .as_ref()
@@ -207,9 +213,9 @@ impl CatalogueState {
             object,
             len: put.len.to_native(),
             digest: put.digest,
-            content_type: self.index.share(&put.content_type),
-            content_encoding: self.index.share(&put.content_encoding),
-            tags: put.tags.iter().map(|tag| self.index.share(tag)).collect(),
+            content_type: self.index.intern(&put.content_type),
+            content_encoding: self.index.intern(&put.content_encoding),
+            tags: put.tags.iter().map(|tag| self.index.intern(tag)).collect(),
             expires_ms: put.expires_ms.to_native(),
             last_modified_ms: put.last_modified_ms.to_native(),
             holders: holders.into(),
@@ -217,8 +223,8 @@ impl CatalogueState {
             evicted: 0,
             index,
         });
-        self.index.link(Arc::clone(&entry));
-        effects.changes.stored(&entry);
+        self.index.insert(Arc::clone(&entry));
+        effects.changes.set_entry(&entry);
         if let Some(before) = before.filter(|before| before.object != object) {
             effects.forget.push(before.object);
         }
@@ -227,20 +233,25 @@ impl CatalogueState {
     }
 
     fn remove(&mut self, remove: &ArchivedRemove, effects: &mut CommandEffects<'_>) -> Outcome {
-        let (live, met) = self.meets(&remove.key, &remove.condition, remove.now_ms.to_native());
+        let (live, met) =
+            self.evaluate_condition(&remove.key, &remove.condition, remove.now_ms.to_native());
         if !met {
             return Outcome::Failed;
         }
-        if let Some(entry) = self.take(&remove.key, effects) {
+        if let Some(entry) = self.remove_entry(&remove.key, effects) {
             effects.events.push(Event::Removed(entry));
         }
         Outcome::Removed(live)
     }
 
     /// Removes and returns the entry for `key`, and schedules its body for deletion.
-    fn take(&mut self, key: &str, effects: &mut CommandEffects<'_>) -> Option<Arc<ObjectEntry>> {
-        let entry = self.index.unlink(key)?;
-        effects.changes.removed(&entry.key);
+    fn remove_entry(
+        &mut self,
+        key: &str,
+        effects: &mut CommandEffects<'_>,
+    ) -> Option<Arc<ObjectEntry>> {
+        let entry = self.index.remove(key)?;
+        effects.changes.remove_entry(&entry.key);
         effects.forget.push(entry.object);
         Some(entry)
     }
@@ -249,7 +260,7 @@ impl CatalogueState {
         let scope = PurgeScope::from(&purge.scope);
         let value = purge.value.as_str();
         let count = match scope {
-            PurgeScope::Key => usize::from(self.take(value, effects).is_some()),
+            PurgeScope::Key => usize::from(self.remove_entry(value, effects).is_some()),
             // `go_on` counts them when it removes them.
             PurgeScope::Tag => {
                 effects.rest = Some(RemainingWork::Tag(value.into()));
@@ -272,35 +283,41 @@ impl CatalogueState {
     }
 
     /// Runs the next batch of a long-running command. The caller can unlock the state between batches, so that readers are not starved.
-    pub(super) fn go_on(&mut self, effects: &mut CommandEffects<'_>) {
+    pub(super) fn continue_command(&mut self, effects: &mut CommandEffects<'_>) {
         match effects.rest.take() {
             None => {}
             Some(RemainingWork::Prefix(prefix)) => {
-                let some = self.index.range(&prefix, None).take(AT_ONCE);
+                let some = self.index.range(&prefix, None).take(ENTRIES_PER_BATCH);
                 let some: Vec<_> = some.map(|entry| Arc::clone(&entry.key)).collect();
-                effects.rest = (some.len() == AT_ONCE).then_some(RemainingWork::Prefix(prefix));
+                effects.rest =
+                    (some.len() == ENTRIES_PER_BATCH).then_some(RemainingWork::Prefix(prefix));
                 effects.purged += some.len() as u64;
                 for key in some {
-                    self.take(&key, effects);
+                    self.remove_entry(&key, effects);
                 }
             }
             Some(RemainingWork::Tag(tag)) => {
-                let some: Vec<_> = self.index.tagged(&tag).take(AT_ONCE).cloned().collect();
-                effects.rest = (some.len() == AT_ONCE).then_some(RemainingWork::Tag(tag));
+                let some: Vec<_> =
+                    self.index.keys_with_tag(&tag).take(ENTRIES_PER_BATCH).cloned().collect();
+                effects.rest = (some.len() == ENTRIES_PER_BATCH).then_some(RemainingWork::Tag(tag));
                 effects.purged += some.len() as u64;
                 for key in some {
-                    self.take(&key, effects);
+                    self.remove_entry(&key, effects);
                 }
             }
             Some(RemainingWork::Holder(node, after)) => {
-                let some: Vec<_> =
-                    self.index.range("", after.as_deref()).take(AT_ONCE).cloned().collect();
-                if some.len() == AT_ONCE {
+                let some: Vec<_> = self
+                    .index
+                    .range("", after.as_deref())
+                    .take(ENTRIES_PER_BATCH)
+                    .cloned()
+                    .collect();
+                if some.len() == ENTRIES_PER_BATCH {
                     let last = some.last().map(|entry| Arc::clone(&entry.key));
                     effects.rest = Some(RemainingWork::Holder(node, last));
                 }
                 for entry in some {
-                    self.release(&entry, node, false, effects);
+                    self.remove_holder(&entry, node, false, effects);
                 }
             }
         }
@@ -327,17 +344,17 @@ impl CatalogueState {
                 // A member that stores the object again has room for it, so its eviction counts no longer.
                 let left = usize::from(entry.copies).saturating_sub(holders.len());
                 let evicted = entry.evicted.min(u8::try_from(left).unwrap_or(u8::MAX));
-                effects.changes.stored(&self.index.hold(&entry, holders.into(), evicted));
+                effects.changes.set_entry(&self.index.set_holders(&entry, holders.into(), evicted));
             }
         }
         for object in change.lost.iter().map(ArchivedObjectId::get) {
             if let Some(entry) = self.index.by_object(object).cloned() {
-                self.release(&entry, node, true, effects);
+                self.remove_holder(&entry, node, true, effects);
             }
         }
         for object in change.damaged.iter().map(ArchivedObjectId::get) {
             if let Some(entry) = self.index.by_object(object).cloned() {
-                self.release(&entry, node, false, effects);
+                self.remove_holder(&entry, node, false, effects);
             }
         }
         Outcome::Done
@@ -345,7 +362,7 @@ impl CatalogueState {
 
     /// Records that member `node` no longer has a copy of `entry`, and removes the entry if no copy is left. If `no_room` is true, the copy
     /// was evicted and is not replaced. Otherwise repair makes a new copy.
-    fn release(
+    fn remove_holder(
         &mut self,
         entry: &Arc<ObjectEntry>,
         node: RaftId,
@@ -359,8 +376,8 @@ impl CatalogueState {
         if !left.is_empty() {
             // An eviction lowers the target together with the holders, so `missing()` does not change. A surplus copy is not counted.
             let evicted = entry.evicted + u8::from(no_room && entry.holders.len() <= entry.due());
-            effects.changes.stored(&self.index.hold(entry, left.into(), evicted));
-        } else if let Some(entry) = self.take(&entry.key, effects) {
+            effects.changes.set_entry(&self.index.set_holders(entry, left.into(), evicted));
+        } else if let Some(entry) = self.remove_entry(&entry.key, effects) {
             effects.events.push(Event::Evicted(entry));
         }
     }
@@ -374,7 +391,7 @@ impl CatalogueState {
         let mut count = 0;
         for object in objects {
             let over = self.index.by_object(object).filter(|entry| !entry.live(now_ms)).cloned();
-            if let Some(entry) = over.and_then(|entry| self.take(&entry.key, effects)) {
+            if let Some(entry) = over.and_then(|entry| self.remove_entry(&entry.key, effects)) {
                 count += 1;
                 effects.events.push(Event::Expired(entry));
             }
@@ -382,7 +399,7 @@ impl CatalogueState {
         Outcome::Expired(count)
     }
 
-    fn forget_unless_known(&self, object: ObjectId, effects: &mut CommandEffects<'_>) {
+    fn forget_if_unreferenced(&self, object: ObjectId, effects: &mut CommandEffects<'_>) {
         if self.index.by_object(object).is_none() {
             effects.forget.push(object);
         }

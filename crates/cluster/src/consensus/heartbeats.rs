@@ -11,7 +11,7 @@ pub(super) fn is_heartbeat(message: &Message) -> bool {
 
 /// Drops redundant heartbeats from Raft's outgoing queue. Only the last heartbeat per member is kept, because its response also confirms
 /// all earlier reads. Heartbeats to idle learners are dropped.
-pub(super) fn drop_needless(raft: &mut Raft<RaftStorage>) {
+pub(super) fn drop_redundant(raft: &mut Raft<RaftStorage>) {
     let mut messages = std::mem::take(&mut raft.msgs);
     let mut receivers = Vec::new();
     messages.reverse();

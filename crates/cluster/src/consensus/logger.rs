@@ -5,7 +5,7 @@ use slog::{Drain, KV as _, Key, Level, Logger, Never, OwnedKVList, Record, Seria
 
 /// Returns a slog logger that forwards raft-rs messages to `tracing`. Warnings and errors are logged as `warn`, info as `debug`, and the
 /// rest as `trace`.
-pub(super) fn tracing() -> Logger {
+pub(super) fn tracing_logger() -> Logger {
     Logger::root(ToTracing, slog::o!())
 }
 

@@ -29,7 +29,7 @@ pub const ELECTION_TICKS: usize = 10;
 /// Ticks between two heartbeats.
 pub const HEARTBEAT_TICKS: usize = 2;
 /// Ticks after which a snapshot is offered again. A follower that is already fetching it ignores the offer.
-const OFFER_TICKS: usize = 100;
+const SNAPSHOT_RETRY_TICKS: usize = 100;
 /// Maximum total size of the entries in one append message, in bytes. A single entry may exceed it.
 pub(crate) const MAX_APPEND_BYTES: u64 = 256 << 10;
 /// Maximum number of append messages in progress to one follower.
@@ -183,7 +183,7 @@ impl Core {
             read_only_option: ReadOnlyOption::Safe,
             ..Config::default()
         };
-        let raw = RawNode::new(&config, storage.clone(), &logger::tracing())
+        let raw = RawNode::new(&config, storage.clone(), &logger::tracing_logger())
             .map_err(|error| ClusterError::Raft(error.to_string()))?;
         Ok(Self {
             raw,
@@ -260,8 +260,8 @@ impl Core {
         u32::try_from(ticks).unwrap_or(0)
     }
 
-    /// Repeats the snapshot offer to each follower that has been waiting for [`OFFER_TICKS`] ticks. If an offer is lost, raft-rs would
-    /// otherwise wait forever.
+    /// Repeats the snapshot offer to each follower that has been waiting for [`SNAPSHOT_RETRY_TICKS`] ticks. If an offer is lost, raft-rs
+    /// would otherwise wait forever.
     fn offer_snapshots_again(&mut self) {
         if !self.is_leader() {
             return self.offered.clear();
@@ -276,7 +276,7 @@ impl Core {
         for id in waiting {
             let ticks = self.offered.entry(id).or_insert(0);
             *ticks += 1;
-            if *ticks >= OFFER_TICKS {
+            if *ticks >= SNAPSHOT_RETRY_TICKS {
                 *ticks = 0;
                 self.snapshot_failed(id);
             }
@@ -336,12 +336,12 @@ impl Core {
         if !self.raw.raft.commit_to_current_term() {
             return Err(NotProposed::Busy);
         }
-        self.reads.ask(token);
+        self.reads.enqueue(token);
         Ok(())
     }
 
     /// Whether a [`Core::read`] now needs no extra message, because a heartbeat is already queued or this node is the only voter.
-    pub(crate) fn is_read_free(&self) -> bool {
+    pub(crate) fn can_piggyback_read(&self) -> bool {
         let raft = &self.raw.raft;
         raft.prs().is_singleton() || raft.msgs.iter().any(heartbeats::is_heartbeat)
     }
@@ -383,23 +383,23 @@ impl Core {
         let mut output = Output::default();
         // If this node has lost leadership, pending reads fail in `note_leadership`; raft-rs would forward them to the new leader.
         if self.is_leader()
-            && let Some(context) = self.reads.begin()
+            && let Some(context) = self.reads.begin_round()
         {
             self.raw.read_index(context);
         }
-        heartbeats::drop_needless(&mut self.raw.raft);
+        heartbeats::drop_redundant(&mut self.raw.raft);
         while self.raw.has_ready() {
-            self.one_ready(&mut output)?;
+            self.process_ready(&mut output)?;
         }
         self.note_leadership(&mut output);
         Ok(output)
     }
 
-    fn one_ready(&mut self, output: &mut Output) -> Result<(), ClusterError> {
+    fn process_ready(&mut self, output: &mut Output) -> Result<(), ClusterError> {
         let mut ready = self.raw.ready();
         output.messages.append(&mut ready.take_messages());
         for read in ready.take_read_states() {
-            self.reads.confirmed(&read.request_ctx, read.index, &mut output.reads);
+            self.reads.confirm_round(&read.request_ctx, read.index, &mut output.reads);
         }
         let mut persist = Persist {
             number: ready.number(),

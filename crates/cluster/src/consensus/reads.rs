@@ -17,13 +17,13 @@ pub(super) struct PendingReads {
 }
 
 impl PendingReads {
-    pub(super) fn ask(&mut self, token: ReadToken) {
+    pub(super) fn enqueue(&mut self, token: ReadToken) {
         self.waiting.push(token);
     }
 
     /// Starts a round of leadership confirmation for the waiting reads, and returns its read-index context for Raft. Returns `None` if no
     /// read is waiting or too many rounds are running.
-    pub(super) fn begin(&mut self) -> Option<Vec<u8>> {
+    pub(super) fn begin_round(&mut self) -> Option<Vec<u8>> {
         if self.waiting.is_empty() || self.rounds.len() >= MAX_ROUNDS {
             return None;
         }
@@ -34,7 +34,7 @@ impl PendingReads {
 
     /// Completes the reads of the heartbeat round that `context` identifies, and of all earlier rounds, after a majority has confirmed
     /// leadership. Appends each read to `done` with the read index `index`.
-    pub(super) fn confirmed(
+    pub(super) fn confirm_round(
         &mut self,
         context: &[u8],
         index: u64,
@@ -65,20 +65,20 @@ mod tests {
     fn a_read_that_arrives_during_a_round_waits_for_the_next() {
         let mut reads = PendingReads::default();
         let mut done = Vec::new();
-        reads.ask(1);
-        reads.ask(2);
-        let first = reads.begin().unwrap();
-        assert_eq!(reads.begin(), None);
-        reads.ask(3);
-        let second = reads.begin().unwrap();
-        reads.confirmed(&first, 7, &mut done);
+        reads.enqueue(1);
+        reads.enqueue(2);
+        let first = reads.begin_round().unwrap();
+        assert_eq!(reads.begin_round(), None);
+        reads.enqueue(3);
+        let second = reads.begin_round().unwrap();
+        reads.confirm_round(&first, 7, &mut done);
         assert_eq!(done, [(1, Some(7)), (2, Some(7))]);
         done.clear();
         reads.fail_all(&mut done);
         assert_eq!(done, [(3, None)]);
         done.clear();
-        reads.confirmed(&second, 9, &mut done);
-        reads.confirmed(b"short", 9, &mut done);
+        reads.confirm_round(&second, 9, &mut done);
+        reads.confirm_round(b"short", 9, &mut done);
         assert!(done.is_empty());
     }
 
@@ -88,13 +88,13 @@ mod tests {
         let mut done = Vec::new();
         let mut last = None;
         for token in 0..100 {
-            reads.ask(token);
-            last = reads.begin().or(last);
+            reads.enqueue(token);
+            last = reads.begin_round().or(last);
         }
         assert_eq!(reads.rounds.len(), MAX_ROUNDS);
-        reads.confirmed(&last.unwrap(), 1, &mut done);
-        let last = reads.begin().unwrap();
-        reads.confirmed(&last, 2, &mut done);
+        reads.confirm_round(&last.unwrap(), 1, &mut done);
+        let last = reads.begin_round().unwrap();
+        reads.confirm_round(&last, 2, &mut done);
         assert_eq!(done.len(), 100);
     }
 }

@@ -7,9 +7,9 @@ use super::gate::{LeaseGate, LeaseHeld, NoLease};
 use super::{Ask, BootTime, Grant};
 
 /// The capacity of each of two queues: unanswered lease requests, and granted leases that wait for a log entry to be applied.
-const REMEMBERED: usize = 8;
+const MAX_PENDING_LEASES: usize = 8;
 /// Maximum lease duration. A longer lease from the leader is shortened to this limit, which is always safe.
-const LONGEST: Duration = Duration::from_mins(1);
+const MAX_LEASE_DURATION: Duration = Duration::from_mins(1);
 
 /// Requests and tracks the lease that allows a member to serve objects. Every member has a holder, including the leader, which grants its
 /// own lease.
@@ -49,8 +49,8 @@ impl LeaseHolder {
         Self {
             gate: Arc::new(LeaseGate::new()),
             next_seq: boot << 32,
-            asks: VecDeque::with_capacity(REMEMBERED),
-            waiting: VecDeque::with_capacity(REMEMBERED),
+            asks: VecDeque::with_capacity(MAX_PENDING_LEASES),
+            waiting: VecDeque::with_capacity(MAX_PENDING_LEASES),
             applied: 0,
             term: 0,
         }
@@ -65,7 +65,7 @@ impl LeaseHolder {
     pub fn ask(&mut self, now: BootTime) -> Ask {
         let seq = self.next_seq;
         self.next_seq = self.next_seq.wrapping_add(1);
-        if self.asks.len() >= REMEMBERED {
+        if self.asks.len() >= MAX_PENDING_LEASES {
             self.asks.pop_front();
         }
         self.asks.push_back((seq, now));
@@ -83,14 +83,14 @@ impl LeaseHolder {
         };
         let Some((_, asked)) = self.asks.remove(place) else { return false };
         self.term = grant.term;
-        let until = asked.after(grant.length().min(LONGEST));
+        let until = asked.after(grant.length().min(MAX_LEASE_DURATION));
         if until <= now {
             return false;
         }
         if self.applied >= grant.min_applied {
             self.gate.extend(until);
         } else {
-            if self.waiting.len() >= REMEMBERED {
+            if self.waiting.len() >= MAX_PENDING_LEASES {
                 self.waiting.pop_front();
             }
             self.waiting.push_back((grant.min_applied, until));
@@ -189,7 +189,7 @@ mod tests {
         assert!(!holder.granted(&grant(asks[17].seq, 0, 3), at(30)), "of an older term");
         let long = Grant { length_ms: u32::MAX, ..grant(asks[16].seq, 0, 4) };
         assert!(holder.granted(&long, at(30)));
-        assert_eq!(holder.until(), Some(at(16).after(LONGEST)));
+        assert_eq!(holder.until(), Some(at(16).after(MAX_LEASE_DURATION)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ const MAX_ROUNDS: usize = 4;
 const MAX_GRANTS: usize = 16;
 /// The timeout for a majority to confirm leadership before leases are granted. Lease requests that time out are dropped, because members
 /// resend them at a shorter interval.
-const ROUND_LASTS: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The leader's record of serve leases: grants them, knows how long they last, and says when no member can serve purged objects any more.
 ///
@@ -90,7 +90,7 @@ impl Member {
     /// Returns the time until which the member's leases let it serve without having applied the purge at log index `index`. Leases granted
     /// after the purge do not count, because they take effect only once the purge is applied. A lagging member therefore cannot delay the
     /// purge by renewing its lease.
-    fn serves_without(&self, index: u64) -> BootTime {
+    fn may_serve_purged_until(&self, index: u64) -> BootTime {
         let grants = self.grants.iter().filter(|(min_applied, _)| *min_applied < index);
         grants.map(|(_, until)| *until).max().unwrap_or_default()
     }
@@ -200,7 +200,7 @@ impl LeaseTable {
     /// Starts a round of leadership confirmation for the waiting lease requests. Returns the round number for [`Self::confirmed`], or
     /// `None` if no request is waiting or too many rounds are running.
     pub fn confirm_wanted(&mut self, now: BootTime) -> Option<u64> {
-        self.rounds.retain(|round| now.since(round.began) < ROUND_LASTS);
+        self.rounds.retain(|round| now.since(round.began) < ROUND_TIMEOUT);
         if self.rounds.len() >= MAX_ROUNDS {
             return None;
         }
@@ -226,7 +226,7 @@ impl LeaseTable {
         commit: u64,
         now: BootTime,
     ) -> Vec<(RaftId, Grant)> {
-        let (Some(asks), Some(leading)) = (self.end(round), self.leading) else {
+        let (Some(asks), Some(leading)) = (self.take_round(round), self.leading) else {
             return Vec::new();
         };
         let known = self.scanned >= read_index;
@@ -248,7 +248,7 @@ impl LeaseTable {
 
     /// Records that a majority did not confirm leadership in `round`.
     pub fn failed(&mut self, round: u64) {
-        for (id, seq) in self.end(round).unwrap_or_default() {
+        for (id, seq) in self.take_round(round).unwrap_or_default() {
             if let Some(member) = self.find(id).filter(|member| member.current) {
                 member.asked.get_or_insert(seq);
             }
@@ -268,8 +268,11 @@ impl LeaseTable {
     pub fn wait_for(&self, index: u64, now: BootTime) -> Wait {
         let Some(leading) = self.leading else { return Wait::NotLeader };
         let behind = self.members.iter().filter(|member| member.applied < index);
-        let mut until =
-            behind.clone().map(|member| member.serves_without(index)).max().unwrap_or_default();
+        let mut until = behind
+            .clone()
+            .map(|member| member.may_serve_purged_until(index))
+            .max()
+            .unwrap_or_default();
         let predecessors = leading.since.after(recorded(self.length));
         if predecessors > now {
             let none_behind = !self.members.is_empty() && !behind.clone().any(|m| m.current);
@@ -294,7 +297,7 @@ impl LeaseTable {
         self.members.iter_mut().find(|member| member.id == id)
     }
 
-    fn end(&mut self, round: u64) -> Option<Vec<(RaftId, u64)>> {
+    fn take_round(&mut self, round: u64) -> Option<Vec<(RaftId, u64)>> {
         let place = self.rounds.iter().position(|other| other.number == round)?;
         self.rounds.remove(place).map(|round| round.asks)
     }

@@ -9,11 +9,11 @@ use crate::ids::StorageId;
 /// The only version that is written and read.
 pub(super) const VERSION: u32 = 1;
 /// Bytes of a segment before its first record.
-pub(super) const HEADER: usize = 64;
+pub(super) const HEADER_BYTES: usize = 64;
 /// Minimum segment size in bytes. In a smaller segment, metadata would leave little room for entries.
-pub(super) const MIN_SEGMENT: u64 = 4096;
+pub(super) const MIN_SEGMENT_BYTES: u64 = 4096;
 /// Maximum segment size in bytes, chosen so that any record's length fits its 32-bit field.
-pub(super) const MAX_SEGMENT: u64 = 1 << 31;
+pub(super) const MAX_SEGMENT_BYTES: u64 = 1 << 31;
 const MAGIC: &[u8; 8] = b"SwRaftLg";
 const RECYCLED: u32 = 1;
 
@@ -32,8 +32,8 @@ pub(super) struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    pub(super) fn encode(&self) -> [u8; HEADER] {
-        let mut out = [0; HEADER];
+    pub(super) fn encode(&self) -> [u8; HEADER_BYTES] {
+        let mut out = [0; HEADER_BYTES];
         out[..8].copy_from_slice(MAGIC);
         out[8..12].copy_from_slice(&VERSION.to_le_bytes());
         out[12..16].copy_from_slice(&(if self.recycled { RECYCLED } else { 0 }).to_le_bytes());
@@ -61,7 +61,7 @@ impl SegmentHeader {
             reason: reason.to_owned(),
         };
         let refuse = |reason: String| ClusterError::Invalid { what: "the log", reason };
-        let Some(bytes) = segment.first_chunk::<HEADER>() else {
+        let Some(bytes) = segment.first_chunk::<HEADER_BYTES>() else {
             return Err(corrupt("it is shorter than a header"));
         };
         if !bytes.starts_with(MAGIC) {
@@ -106,7 +106,7 @@ impl SegmentHeader {
     }
 }
 
-fn u64_at(header: &[u8; HEADER], at: usize) -> u64 {
+fn u64_at(header: &[u8; HEADER_BYTES], at: usize) -> u64 {
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&header[at..at + 8]);
     u64::from_le_bytes(bytes)
@@ -136,7 +136,7 @@ mod tests {
     fn a_header_round_trips_and_any_flipped_bit_is_refused() {
         let bytes = header().encode();
         assert_eq!(read(&bytes).unwrap(), header());
-        for bit in 0..HEADER * 8 {
+        for bit in 0..HEADER_BYTES * 8 {
             let mut damaged = bytes;
             damaged[bit / 8] ^= 1 << (bit % 8);
             assert!(read(&damaged).is_err(), "bit {bit}");

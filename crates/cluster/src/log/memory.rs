@@ -54,10 +54,10 @@ impl MemoryLog {
 
     /// Writes without flushing.
     pub fn write(&mut self, batch: Batch<'_>) -> Result<(), ClusterError> {
-        self.usable()?;
+        self.check_usable()?;
         self.shape.check(&batch)?;
         if !batch.is_empty() {
-            self.shape.accept(&batch);
+            self.shape.apply_batch(&batch);
             self.stats.batches += 1;
             self.stats.writes += 1;
             self.stats.entries += batch.entries.len() as u64;
@@ -72,10 +72,10 @@ impl MemoryLog {
 
     /// Flushes all written batches.
     pub fn sync(&mut self) -> Result<Synced, ClusterError> {
-        self.usable()?;
+        self.check_usable()?;
         if self.failing {
             self.stats.poisoned = true;
-            return self.usable().map(|()| Synced::through(0));
+            return self.check_usable().map(|()| Synced::through(0));
         }
         self.stats.syncs += u64::from(!self.staged.is_empty());
         for staged in self.staged.drain(..) {
@@ -108,7 +108,7 @@ impl MemoryLog {
         image
     }
 
-    fn usable(&self) -> Result<(), ClusterError> {
+    fn check_usable(&self) -> Result<(), ClusterError> {
         if self.stats.poisoned {
             return Err(ClusterError::Poisoned {
                 first: "a flush failed, as it was told to".to_owned(),

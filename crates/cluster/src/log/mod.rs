@@ -125,7 +125,7 @@ impl LogOptions {
 
     /// Returns the options for a cluster member, with 8 MiB segments. Small segments speed up the first start, which must zero two of them.
     /// They suffice because the log holds no object bodies.
-    pub(crate) fn of_member(storage: StorageId) -> Self {
+    pub(crate) fn for_member(storage: StorageId) -> Self {
         Self { segment_bytes: 8 << 20, ..Self::new(storage) }
     }
 }

@@ -13,13 +13,13 @@ use crate::error::ClusterError;
 use crate::ids::StorageId;
 
 /// The temporary name of a segment file while it is being created.
-const UNFINISHED: &str = "unfinished";
+const UNFINISHED_FILE: &str = "unfinished";
 /// The suffix of files that are kept to be used again.
-const SPARE: &str = ".spare";
+const SPARE_SUFFIX: &str = ".spare";
 /// Maximum number of files kept to be used again.
 const MAX_SPARES: usize = 2;
 /// The capacity of the channel of segments to remove, and of the background thread's removal backlog.
-const MAX_ORDERS: usize = 64;
+const MAX_QUEUED_REMOVALS: usize = 64;
 
 /// Returns the file name of the segment with sequence number `generation`.
 pub(super) fn segment_name(generation: u64) -> String {
@@ -74,7 +74,7 @@ impl SegmentFactory {
         let names =
             maker.volume.list().map_err(ClusterError::file("list", maker.volume.path("")))?;
         for name in names {
-            if name == UNFINISHED || name.ends_with(SPARE) {
+            if name == UNFINISHED_FILE || name.ends_with(SPARE_SUFFIX) {
                 // Their length would have to be read.
                 maker
                     .volume
@@ -85,12 +85,16 @@ impl SegmentFactory {
         Ok(maker)
     }
 
-    fn file(&self, act: &'static str, name: &str) -> impl FnOnce(io::Error) -> ClusterError {
+    fn map_file_error(
+        &self,
+        act: &'static str,
+        name: &str,
+    ) -> impl FnOnce(io::Error) -> ClusterError {
         ClusterError::file(act, self.volume.path(name))
     }
 
     /// Creates a segment of the configured size.
-    pub(super) fn make_usual(&self) -> Result<PreparedSegment, ClusterError> {
+    pub(super) fn make_default_size(&self) -> Result<PreparedSegment, ClusterError> {
         self.make(self.len)
     }
 
@@ -113,10 +117,14 @@ impl SegmentFactory {
     ) -> Result<PreparedSegment, ClusterError> {
         let act = "reserve room for the log in";
         let (from, file) = match spare {
-            Some(spare) => (spare, self.volume.open(spare).map_err(self.file("open", spare))?),
+            Some(spare) => {
+                (spare, self.volume.open(spare).map_err(self.map_file_error("open", spare))?)
+            }
             None => (
-                UNFINISHED,
-                self.volume.create(UNFINISHED, len).map_err(self.file(act, UNFINISHED))?,
+                UNFINISHED_FILE,
+                self.volume
+                    .create(UNFINISHED_FILE, len)
+                    .map_err(self.map_file_error(act, UNFINISHED_FILE))?,
             ),
         };
         let salt = getrandom::u64().map_err(|error| ClusterError::File {
@@ -127,12 +135,12 @@ impl SegmentFactory {
         let storage = self.storage;
         let header = SegmentHeader { generation, storage, salt, len, recycled: spare.is_some() };
         let written = write_all(&*file, &mut [IoSlice::new(&header.encode())], 0);
-        written.map_err(|(_, error)| self.file(act, from)(error))?;
-        file.sync_data().map_err(self.file("flush", from))?;
+        written.map_err(|(_, error)| self.map_file_error(act, from)(error))?;
+        file.sync_data().map_err(self.map_file_error("flush", from))?;
         file.forget();
         let name = segment_name(generation);
-        self.volume.rename(from, &name).map_err(self.file("rename", from))?;
-        self.volume.sync().map_err(self.file("flush the folder of", &name))?;
+        self.volume.rename(from, &name).map_err(self.map_file_error("rename", from))?;
+        self.volume.sync().map_err(self.map_file_error("flush the folder of", &name))?;
         Ok(PreparedSegment { file, header })
     }
 
@@ -141,7 +149,7 @@ impl SegmentFactory {
         let name = segment_name(header.generation);
         let mut state = self.state.lock();
         let keep = header.len == self.len && state.spares.len() < MAX_SPARES;
-        let spare = format!("{:016x}{SPARE}", state.put_away);
+        let spare = format!("{:016x}{SPARE_SUFFIX}", state.put_away);
         let (act, gone) = if keep {
             state.put_away += 1;
             ("put away", self.volume.rename(&name, &spare))
@@ -152,11 +160,11 @@ impl SegmentFactory {
             Ok(()) => keep,
             // An earlier attempt renamed the file, but could not flush the folder.
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            Err(error) => return Err(self.file(act, &name)(error)),
+            Err(error) => return Err(self.map_file_error(act, &name)(error)),
         };
         // A kept file must not be used before its new name is durable. After a crash it could have its old name with another segment's
         // header.
-        self.volume.sync().map_err(self.file("flush the folder of", &name))?;
+        self.volume.sync().map_err(self.map_file_error("flush the folder of", &name))?;
         if there {
             state.spares.push(spare);
         }
@@ -168,7 +176,7 @@ impl SegmentFactory {
     }
 
     /// Removes the newest segment, which must have no records. The next segment reuses its sequence number.
-    pub(super) fn withdraw(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
+    pub(super) fn remove_newest(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         self.retire(header)?;
         self.state.lock().next = header.generation;
         Ok(())
@@ -192,7 +200,7 @@ impl SegmentPreparer {
     pub(super) fn start(maker: SegmentFactory) -> Result<Self, ClusterError> {
         let maker = Arc::new(maker);
         let (make, to_make) = bounded(1);
-        let (retire, to_retire) = bounded(MAX_ORDERS);
+        let (retire, to_retire) = bounded(MAX_QUEUED_REMOVALS);
         let (done, ready) = bounded(1);
         let mut thread = Thread {
             maker: Arc::clone(&maker),
@@ -222,7 +230,7 @@ impl SegmentPreparer {
     }
 
     /// Requests a segment, unless one was requested already.
-    pub(super) fn order(&mut self) {
+    pub(super) fn request_segment(&mut self) {
         // The channel has room, because there is one request at a time.
         self.ordered =
             self.ordered || self.orders.as_ref().is_some_and(|(make, _)| make.try_send(()).is_ok());
@@ -230,7 +238,7 @@ impl SegmentPreparer {
 
     /// Takes the next prepared segment, blocking until it is ready. The flag is `true` if the call had to wait.
     pub(super) fn take(&mut self) -> (Result<PreparedSegment, ClusterError>, bool) {
-        self.order();
+        self.request_segment();
         let gone = || {
             Err(ClusterError::Poisoned {
                 first: "the thread that makes segments is gone".to_owned(),
@@ -282,7 +290,8 @@ impl Thread {
     fn run(&mut self) {
         let full = never();
         loop {
-            let to_retire = if self.retiring.len() < MAX_ORDERS { &self.to_retire } else { &full };
+            let to_retire =
+                if self.retiring.len() < MAX_QUEUED_REMOVALS { &self.to_retire } else { &full };
             // New segments first: the log's thread may be waiting for one. No thread waits for a segment to be retired.
             select_biased! {
                 recv(self.to_make) -> order => {
@@ -294,7 +303,7 @@ impl Thread {
                         self.retiring.extend(self.to_retire.try_recv());
                         self.retire();
                     }
-                    if self.done.send(self.maker.make_usual()).is_err() {
+                    if self.done.send(self.maker.make_default_size()).is_err() {
                         break;
                     }
                 }

@@ -9,18 +9,18 @@ use straightway_wire::Crc32c;
 use super::LogMark;
 
 /// Length of a record's header in bytes.
-pub(super) const HEAD: usize = 40;
+pub(super) const RECORD_HEADER_BYTES: usize = 40;
 /// Alignment of records.
 pub(super) const ALIGN: usize = 8;
 /// The size of the payload prefix that stores the length of a Raft entry's `context`. Entries with an empty `context` have no prefix.
-const LENGTHS: usize = 8;
+const CONTEXT_PREFIX_BYTES: usize = 8;
 
 /// Flag of the last record of a batch. A batch without it is incomplete.
-pub(super) const LAST: u8 = 0x80;
+pub(super) const FLAG_LAST: u8 = 0x80;
 /// Flag on a compaction record that discards all entries written before it.
-pub(super) const REPLACES: u8 = 0x10;
-const CONTEXT: u8 = 0x01;
-const SYNC_LOG: u8 = 0x02;
+pub(super) const FLAG_REPLACES: u8 = 0x10;
+const FLAG_CONTEXT: u8 = 0x01;
+const FLAG_SYNC_LOG: u8 = 0x02;
 const TYPE_SHIFT: u8 = 2;
 const TYPE_MASK: u8 = 0x0c;
 
@@ -40,30 +40,30 @@ pub(super) enum RecordKind {
 }
 
 impl RecordKind {
-    fn read(byte: u8) -> Option<Self> {
+    fn from_byte(byte: u8) -> Option<Self> {
         [Self::Start, Self::Entry, Self::HardState, Self::Mark, Self::Truncate]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }
 
-    fn knows(self, flags: u8) -> bool {
+    fn allows_flags(self, flags: u8) -> bool {
         let known = match self {
-            Self::Entry => CONTEXT | SYNC_LOG | TYPE_MASK,
-            Self::Mark => REPLACES,
+            Self::Entry => FLAG_CONTEXT | FLAG_SYNC_LOG | TYPE_MASK,
+            Self::Mark => FLAG_REPLACES,
             Self::Start | Self::HardState | Self::Truncate => 0,
         };
-        flags & !(known | LAST) == 0
+        flags & !(known | FLAG_LAST) == 0
     }
 }
 
 /// The length of a record with header and padding.
-pub(super) const fn padded(payload: usize) -> usize {
-    (HEAD + payload).next_multiple_of(ALIGN)
+pub(super) const fn padded_record_len(payload: usize) -> usize {
+    (RECORD_HEADER_BYTES + payload).next_multiple_of(ALIGN)
 }
 
 /// Returns the payload length of the record that stores `entry`.
 pub(super) fn entry_len(entry: &Entry) -> usize {
-    let lengths = if entry.context.is_empty() { 0 } else { LENGTHS };
+    let lengths = if entry.context.is_empty() { 0 } else { CONTEXT_PREFIX_BYTES };
     lengths + entry.data.len() + entry.context.len()
 }
 
@@ -125,31 +125,31 @@ pub(super) struct RecordHeader {
 
 impl RecordHeader {
     /// Encodes the header of a record with `payload` at segment offset `at`. Returns the header bytes and the record's checksum.
-    fn seal(&self, salt: u64, at: u64, payload: &[&[u8]]) -> ([u8; HEAD], u32) {
+    fn seal(&self, salt: u64, at: u64, payload: &[&[u8]]) -> ([u8; RECORD_HEADER_BYTES], u32) {
         let len: usize = payload.iter().map(|part| part.len()).sum();
-        let mut head = [0; HEAD];
+        let mut head = [0; RECORD_HEADER_BYTES];
         // The length fits, because a batch stays within a segment, which is shorter than 4 GiB.
         head[..4].copy_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes());
         head[4] = self.kind as u8;
         head[5] = self.flags;
-        head[6..8].copy_from_slice(&tag(salt));
+        head[6..8].copy_from_slice(&salt_tag(salt));
         head[8..16].copy_from_slice(&self.batch.to_le_bytes());
         head[16..24].copy_from_slice(&self.term.to_le_bytes());
         head[24..32].copy_from_slice(&self.index.to_le_bytes());
         head[32..36].copy_from_slice(&self.prev.to_le_bytes());
-        let sum = sum(salt, at, &head, payload);
+        let sum = record_checksum(salt, at, &head, payload);
         head[36..].copy_from_slice(&sum.to_le_bytes());
         (head, sum)
     }
 }
 
 /// Returns the two low bytes of the segment's salt. Each record carries them, so most garbage is rejected without computing a checksum.
-fn tag(salt: u64) -> [u8; 2] {
+fn salt_tag(salt: u64) -> [u8; 2] {
     let [a, b, ..] = salt.to_le_bytes();
     [a, b]
 }
 
-fn sum(salt: u64, at: u64, head: &[u8; HEAD], payload: &[&[u8]]) -> u32 {
+fn record_checksum(salt: u64, at: u64, head: &[u8; RECORD_HEADER_BYTES], payload: &[&[u8]]) -> u32 {
     let mut first = [0; 16 + 36];
     first[..8].copy_from_slice(&salt.to_le_bytes());
     first[8..16].copy_from_slice(&at.to_le_bytes());
@@ -199,7 +199,7 @@ impl EncodedBatch {
         self.chain
     }
 
-    fn seal(&mut self, kind: RecordKind, flags: u8, at: (u64, u64), payload: &[&[u8]]) {
+    fn push_header(&mut self, kind: RecordKind, flags: u8, at: (u64, u64), payload: &[&[u8]]) {
         let (term, index) = at;
         let head = RecordHeader { kind, flags, batch: self.batch, term, index, prev: self.chain };
         let (bytes, sum) = head.seal(self.salt, self.at + self.len() as u64, payload);
@@ -213,7 +213,7 @@ impl EncodedBatch {
     }
 
     /// Appends a metadata record (any kind but a Raft entry), copying `payload` into the buffer.
-    pub(super) fn plain(
+    pub(super) fn push_metadata(
         &mut self,
         kind: RecordKind,
         flags: u8,
@@ -221,14 +221,14 @@ impl EncodedBatch {
         index: u64,
         payload: &[u8],
     ) {
-        self.seal(kind, flags, (term, index), &[payload]);
+        self.push_header(kind, flags, (term, index), &[payload]);
         self.heads.extend_from_slice(payload);
         self.pad();
     }
 
     /// Adds a hard state.
-    pub(super) fn hard_state(&mut self, flags: u8, state: &HardState) {
-        self.plain(
+    pub(super) fn push_hard_state(&mut self, flags: u8, state: &HardState) {
+        self.push_metadata(
             RecordKind::HardState,
             flags,
             state.term,
@@ -238,21 +238,21 @@ impl EncodedBatch {
     }
 
     /// Adds an entry. Its bytes are not copied.
-    pub(super) fn entry(&mut self, flags: u8, entry: &Entry) {
+    pub(super) fn push_entry(&mut self, flags: u8, entry: &Entry) {
         let mut flags = flags | ((entry.entry_type as u8) << TYPE_SHIFT);
         if entry.sync_log {
-            flags |= SYNC_LOG;
+            flags |= FLAG_SYNC_LOG;
         }
-        let mut lengths = [0; LENGTHS];
+        let mut lengths = [0; CONTEXT_PREFIX_BYTES];
         let mut prefix: &[u8] = &[];
         if !entry.context.is_empty() {
-            flags |= CONTEXT;
+            flags |= FLAG_CONTEXT;
             let context = u32::try_from(entry.context.len()).unwrap_or(u32::MAX);
             lengths[..4].copy_from_slice(&context.to_le_bytes());
             prefix = &lengths;
         }
         let payload = [prefix, &entry.data, &entry.context];
-        self.seal(RecordKind::Entry, flags, (entry.term, entry.index), &payload);
+        self.push_header(RecordKind::Entry, flags, (entry.term, entry.index), &payload);
         self.heads.extend_from_slice(prefix);
         let threaded = entry.data.len() + entry.context.len();
         if threaded > 0 {
@@ -285,14 +285,14 @@ pub(super) enum RecordContent {
 
 /// Reads the record at byte `at` of a segment. Returns `None` if there is none.
 pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<RecordView<'_>> {
-    let (bytes, rest) = segment.get(at..)?.split_first_chunk::<HEAD>()?;
+    let (bytes, rest) = segment.get(at..)?.split_first_chunk::<RECORD_HEADER_BYTES>()?;
     // These fields reject most positions without a record.
-    let kind = RecordKind::read(bytes[4])?;
-    if bytes[6..8] != tag(salt) || !kind.knows(bytes[5]) {
+    let kind = RecordKind::from_byte(bytes[4])?;
+    if bytes[6..8] != salt_tag(salt) || !kind.allows_flags(bytes[5]) {
         return None;
     }
     let payload = rest.get(..u32_at(bytes, 0) as usize)?;
-    let sum = sum(salt, at as u64, bytes, &[payload]);
+    let sum = record_checksum(salt, at as u64, bytes, &[payload]);
     let head = RecordHeader {
         kind,
         flags: bytes[5],
@@ -301,17 +301,17 @@ pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<RecordView<'_
         index: u64_at(bytes, 24),
         prev: u32_at(bytes, 32),
     };
-    let end = at.checked_add(padded(payload.len()))?;
+    let end = at.checked_add(padded_record_len(payload.len()))?;
     (sum == u32_at(bytes, 36)).then_some(RecordView { head, sum, end, payload })
 }
 
-fn u32_at(head: &[u8; HEAD], at: usize) -> u32 {
+fn u32_at(head: &[u8; RECORD_HEADER_BYTES], at: usize) -> u32 {
     let mut bytes = [0; 4];
     bytes.copy_from_slice(&head[at..at + 4]);
     u32::from_le_bytes(bytes)
 }
 
-fn u64_at(head: &[u8; HEAD], at: usize) -> u64 {
+fn u64_at(head: &[u8; RECORD_HEADER_BYTES], at: usize) -> u64 {
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&head[at..at + 8]);
     u64::from_le_bytes(bytes)
@@ -320,11 +320,11 @@ fn u64_at(head: &[u8; HEAD], at: usize) -> u64 {
 impl RecordView<'_> {
     /// Whether this is the last record of its batch.
     pub(super) fn is_last(&self) -> bool {
-        self.head.flags & LAST != 0
+        self.head.flags & FLAG_LAST != 0
     }
 
     /// The record's content, copied. Returns `None` if the payload does not fit its kind.
-    pub(super) fn op(&self) -> Option<RecordContent> {
+    pub(super) fn parse_content(&self) -> Option<RecordContent> {
         let RecordHeader { kind, flags, term, index, .. } = self.head;
         Some(match kind {
             RecordKind::Start => RecordContent::Start { term, index },
@@ -340,7 +340,7 @@ impl RecordView<'_> {
             }
             RecordKind::Mark => {
                 let mark = LogMark { index, term, conf_state: read_conf(self.payload)? };
-                RecordContent::Mark { mark, replaces: flags & REPLACES != 0 }
+                RecordContent::Mark { mark, replaces: flags & FLAG_REPLACES != 0 }
             }
             RecordKind::Entry => RecordContent::Entry(self.entry()?),
         })
@@ -354,11 +354,11 @@ impl RecordView<'_> {
             2 => EntryType::EntryConfChangeV2,
             _ => return None,
         };
-        let sync_log = flags & SYNC_LOG != 0;
+        let sync_log = flags & FLAG_SYNC_LOG != 0;
         let mut entry = Entry { entry_type, sync_log, term, index, ..Entry::default() };
         let mut data = self.payload;
-        if flags & CONTEXT != 0 {
-            let (lengths, both) = data.split_first_chunk::<LENGTHS>()?;
+        if flags & FLAG_CONTEXT != 0 {
+            let (lengths, both) = data.split_first_chunk::<CONTEXT_PREFIX_BYTES>()?;
             let [a, b, c, d, ..] = *lengths;
             let context = u32::from_le_bytes([a, b, c, d]) as usize;
             let (before, after) = both.split_at_checked(both.len().checked_sub(context)?)?;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use raft::prelude::Entry;
 
-use super::header::{HEADER, SegmentHeader};
+use super::header::{HEADER_BYTES, SegmentHeader};
 use super::prepare::{generation_of, segment_name};
 use super::record::{self, ALIGN, RecordContent, RecordKind, RecordView};
 use super::shape::LogOutline;
@@ -17,7 +17,7 @@ use super::{LogOptions, Recovered};
 use crate::error::ClusterError;
 
 /// A page of zeros, used to recognise unwritten parts of a segment.
-const UNWRITTEN: [u8; 4096] = [0; 4096];
+const ZERO_PAGE: [u8; 4096] = [0; 4096];
 
 /// A segment with records.
 #[derive(Debug)]
@@ -47,12 +47,12 @@ pub(super) struct ScannedLog {
 
 impl ScannedLog {
     /// An empty log.
-    pub(super) fn nothing() -> Self {
+    pub(super) fn empty() -> Self {
         Self {
             recovered: Recovered::default(),
             shape: LogOutline::default(),
             used: Vec::new(),
-            at: HEADER as u64,
+            at: HEADER_BYTES as u64,
             dirty: false,
             unused: Vec::new(),
             chain: 0,
@@ -88,13 +88,13 @@ pub(super) fn recover(
         let data = volume.read(&name).map_err(ClusterError::file("read", &path))?;
         let header = SegmentHeader::read(&data, &path, generation, options.storage)?;
         if walk.ended {
-            walk.search(&data, HEADER, &header)?;
+            walk.scan_torn_tail(&data, HEADER_BYTES, &header)?;
             unused.push(header);
-        } else if !walk.segment(&data, header)? {
+        } else if !walk.scan_segment(&data, header)? {
             unused.push(header);
         }
     }
-    walk.found(unused, next).map(Some)
+    walk.into_scanned_log(unused, next).map(Some)
 }
 
 fn corrupt(volume: &dyn Volume, generation: u64, at: usize, reason: &str) -> ClusterError {
@@ -123,7 +123,7 @@ impl<'a> Walk<'a> {
             volume,
             log: Replay::default(),
             used: Vec::new(),
-            at: HEADER,
+            at: HEADER_BYTES,
             chain: 0,
             batch: 0,
             ended: false,
@@ -134,21 +134,21 @@ impl<'a> Walk<'a> {
     }
 
     /// Reads the records of a segment. Returns `false` if it has no complete batch.
-    fn segment(&mut self, data: &[u8], header: SegmentHeader) -> Result<bool, ClusterError> {
+    fn scan_segment(&mut self, data: &[u8], header: SegmentHeader) -> Result<bool, ClusterError> {
         let mut chain = self.chain;
         let mut staged: Vec<RecordContent> = Vec::new();
-        let mut at = HEADER;
-        let mut end = HEADER;
+        let mut at = HEADER_BYTES;
+        let mut end = HEADER_BYTES;
         while let Some(view) = record::read(data, at, header.salt) {
-            if at == HEADER && self.used.is_empty() && view.head.kind == RecordKind::Start {
+            if at == HEADER_BYTES && self.used.is_empty() && view.head.kind == RecordKind::Start {
                 // The oldest segment names the checksum before its first record.
                 chain = view.head.prev;
                 self.batch = view.head.batch.saturating_sub(1);
             }
-            if !self.follows(&view, chain, at) {
+            if !self.is_next_record(&view, chain, at) {
                 break;
             }
-            let Some(op) = view.op() else {
+            let Some(op) = view.parse_content() else {
                 return Err(corrupt(
                     self.volume,
                     header.generation,
@@ -160,7 +160,7 @@ impl<'a> Walk<'a> {
             at = view.end;
             chain = view.sum;
             if view.is_last() {
-                if end == HEADER {
+                if end == HEADER_BYTES {
                     self.used.push(UsedSegment { header, top: 0 });
                 }
                 for op in staged.drain(..) {
@@ -174,12 +174,12 @@ impl<'a> Walk<'a> {
                 self.batch = view.head.batch;
             }
         }
-        let used = end > HEADER;
+        let used = end > HEADER_BYTES;
         if used || self.used.is_empty() {
             self.broken = (header.generation, at);
         }
         // Writing moves to the next segment when a batch does not fit. So the end of this one may be the end of the log or not.
-        let records = (at - end) as u64 + self.search(data, at, &header)?;
+        let records = (at - end) as u64 + self.scan_torn_tail(data, at, &header)?;
         self.ended = records > 0 || !used;
         let mut torn = records;
         if !header.recycled && records == (at - end) as u64 {
@@ -192,19 +192,19 @@ impl<'a> Walk<'a> {
         } else {
             self.torn += torn;
         }
-        Ok(end > HEADER)
+        Ok(end > HEADER_BYTES)
     }
 
-    fn follows(&self, view: &RecordView<'_>, chain: u32, at: usize) -> bool {
+    fn is_next_record(&self, view: &RecordView<'_>, chain: u32, at: usize) -> bool {
         let head = view.head;
         head.prev == chain
             && Some(head.batch) == self.batch.checked_add(1)
-            && (head.kind == RecordKind::Start) == (at == HEADER)
+            && (head.kind == RecordKind::Start) == (at == HEADER_BYTES)
     }
 
     /// Scans `data` from offset `from` for leftovers of an interrupted write. Only records of the interrupted batch are allowed there.
     /// Returns the number of bytes from `from` to the end of the last record found.
-    fn search(
+    fn scan_torn_tail(
         &mut self,
         data: &[u8],
         from: usize,
@@ -215,8 +215,8 @@ impl<'a> Walk<'a> {
         let mut reach = 0;
         while at < data.len() {
             // Skip unwritten pages, which are most of a segment: no record has kind 0.
-            if data[at..].first_chunk() == Some(&UNWRITTEN) {
-                at += UNWRITTEN.len();
+            if data[at..].first_chunk() == Some(&ZERO_PAGE) {
+                at += ZERO_PAGE.len();
                 continue;
             }
             let Some(view) = record::read(data, at, header.salt) else {
@@ -238,15 +238,26 @@ impl<'a> Walk<'a> {
         Ok(reach as u64)
     }
 
-    fn found(self, unused: Vec<SegmentHeader>, next: u64) -> Result<ScannedLog, ClusterError> {
+    fn into_scanned_log(
+        self,
+        unused: Vec<SegmentHeader>,
+        next: u64,
+    ) -> Result<ScannedLog, ClusterError> {
         let oldest = self.used.first().map(|used| &used.header).or(unused.first());
         let first = oldest.map_or(0, |header| header.generation);
         // Earlier segments were dropped, so this one must have had flushed records.
         if self.used.is_empty() && first > 1 {
-            return Err(corrupt(self.volume, first, HEADER, "the first record of the log is gone"));
+            return Err(corrupt(
+                self.volume,
+                first,
+                HEADER_BYTES,
+                "the first record of the log is gone",
+            ));
         }
-        let (shape, entries) =
-            self.log.finish().map_err(|reason| corrupt(self.volume, first, HEADER, &reason))?;
+        let (shape, entries) = self
+            .log
+            .finish()
+            .map_err(|reason| corrupt(self.volume, first, HEADER_BYTES, &reason))?;
         let recovered = Recovered {
             hard_state: shape.hard_state.clone().unwrap_or_default(),
             snapshot: shape.mark.clone(),
@@ -280,7 +291,7 @@ impl Replay {
             let RecordContent::Start { term, index } = op else {
                 return Err("the log has no beginning".to_owned());
             };
-            self.shape = Some(LogOutline::starting(index, term));
+            self.shape = Some(LogOutline::with_base(index, term));
             return Ok(());
         };
         match op {
@@ -314,7 +325,7 @@ impl Replay {
                     self.entries.len().saturating_sub(usize::try_from(gone).unwrap_or(usize::MAX));
                 self.entries.truncate(left);
                 shape.truncate(from);
-                void(used.iter_mut().map(|used| &mut used.top), from);
+                clamp_last_indexes(used.iter_mut().map(|used| &mut used.top), from);
             }
             RecordContent::Mark { mark, replaces } => {
                 if !replaces && mark.index > shape.last() {
@@ -326,7 +337,7 @@ impl Replay {
                 }
                 if replaces {
                     self.entries.clear();
-                    void(used.iter_mut().map(|used| &mut used.top), 0);
+                    clamp_last_indexes(used.iter_mut().map(|used| &mut used.top), 0);
                 }
                 shape.set_mark(&mark, replaces);
                 while self.entries.front().is_some_and(|entry| entry.index <= mark.index) {
@@ -360,14 +371,14 @@ impl Replay {
 
 /// The length of `data` without the zeros at its end. Most of a new segment is zeros, so whole pages are compared first.
 fn len_without_zeros(mut data: &[u8]) -> usize {
-    while let Some(rest) = data.strip_suffix(&UNWRITTEN) {
+    while let Some(rest) = data.strip_suffix(&ZERO_PAGE) {
         data = rest;
     }
     data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// Lowers each segment's highest index to below `from`, because truncated entries no longer keep a segment in use.
-pub(super) fn void<'a>(tops: impl Iterator<Item = &'a mut u64>, from: u64) {
+pub(super) fn clamp_last_indexes<'a>(tops: impl Iterator<Item = &'a mut u64>, from: u64) {
     for top in tops {
         *top = (*top).min(from.saturating_sub(1));
     }

@@ -21,7 +21,7 @@ pub(super) struct LogOutline {
 
 impl LogOutline {
     /// A log whose entries through `base` were dropped.
-    pub(super) fn starting(base: u64, base_term: u64) -> Self {
+    pub(super) fn with_base(base: u64, base_term: u64) -> Self {
         Self { base, base_term, last: base, ..Self::default() }
     }
 
@@ -94,7 +94,7 @@ impl LogOutline {
     }
 
     /// Applies a written batch.
-    pub(super) fn accept(&mut self, batch: &Batch<'_>) {
+    pub(super) fn apply_batch(&mut self, batch: &Batch<'_>) {
         if let Some(mark) = batch.snapshot {
             let replaces = self.is_replaced_by(mark);
             self.set_mark(mark, replaces);
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn terms_of_entries_are_found_after_cuts_from_both_ends() {
-        let mut shape = LogOutline::starting(10, 2);
+        let mut shape = LogOutline::with_base(10, 2);
         for term in [2, 2, 3, 5, 5] {
             shape.push(term);
         }

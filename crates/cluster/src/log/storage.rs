@@ -98,7 +98,7 @@ impl RaftStorage {
             return Err(invalid("they are not in order".to_owned()));
         }
         tail.truncate(first.index);
-        tail.bytes += entries.iter().map(held).sum::<u64>();
+        tail.bytes += entries.iter().map(memory_of).sum::<u64>();
         tail.entries.extend(entries.iter().cloned());
         Ok(())
     }
@@ -136,7 +136,7 @@ impl RaftStorage {
         let term = tail.term(index).filter(|_| index > tail.base)?;
         while tail.entries.front().is_some_and(|entry| entry.index <= index) {
             let entry = tail.entries.pop_front()?;
-            tail.bytes -= held(&entry);
+            tail.bytes -= memory_of(&entry);
         }
         tail.base = index;
         tail.base_term = term;
@@ -187,7 +187,7 @@ impl RaftStorage {
 }
 
 /// Bytes of memory that an entry takes.
-fn held(entry: &Entry) -> u64 {
+fn memory_of(entry: &Entry) -> u64 {
     (size_of::<Entry>() + entry.data.len() + entry.context.len()) as u64
 }
 
@@ -210,7 +210,7 @@ impl Tail {
     }
 
     /// Position of an entry in the queue.
-    fn place(&self, index: u64) -> Option<usize> {
+    fn position_of(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.base)?.checked_sub(1)?).ok()
     }
 
@@ -218,13 +218,13 @@ impl Tail {
         if index == self.base {
             return Some(self.base_term);
         }
-        self.entries.get(self.place(index)?).map(|entry| entry.term)
+        self.entries.get(self.position_of(index)?).map(|entry| entry.term)
     }
 
     fn truncate(&mut self, from: u64) {
         while self.entries.back().is_some_and(|entry| entry.index >= from) {
             let gone = self.entries.pop_back();
-            self.bytes -= gone.as_ref().map_or(0, held);
+            self.bytes -= gone.as_ref().map_or(0, memory_of);
         }
     }
 
@@ -242,7 +242,8 @@ impl Tail {
         if range.start <= self.base {
             return Err(StorageError::Compacted);
         }
-        let (Some(low), Some(high)) = (self.place(range.start), self.place(range.end)) else {
+        let (Some(low), Some(high)) = (self.position_of(range.start), self.position_of(range.end))
+        else {
             return Err(StorageError::Unavailable);
         };
         if low > high || high > self.entries.len() {

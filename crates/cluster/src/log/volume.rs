@@ -71,7 +71,7 @@ pub(super) fn write_all(
 
 /// Durably fills `from..to` with zeros. This speeds up later log writes, because the first write to allocated but unwritten space costs a
 /// file system journal update.
-pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()> {
+pub(super) fn fill_with_zeros(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()> {
     const STEP: usize = 256 << 10;
     /// How many bytes are zeroed between flushes. Kept small, so that zeroing does not delay a concurrent flush of the log for long.
     const FLUSH: u64 = 4 << 20;
@@ -161,7 +161,7 @@ impl Volume for LockedFolder {
         }
         let file = OnDisk(file);
         if !zero_past_cache(&self.path(name), len)? {
-            zero(&file, 0, len)?;
+            fill_with_zeros(&file, 0, len)?;
         }
         file.0.sync_all()?;
         Ok(Box::new(file))

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use raft::prelude::Entry;
 
-use super::header::{HEADER, MAX_SEGMENT, MIN_SEGMENT};
+use super::header::{HEADER_BYTES, MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES};
 use super::prepare::{PreparedSegment, SegmentFactory, SegmentPreparer, segment_name};
-use super::record::{self, EncodedBatch, LAST, REPLACES, RecordKind};
+use super::record::{self, EncodedBatch, FLAG_LAST, FLAG_REPLACES, RecordKind};
 use super::recover::{self, ScannedLog, UsedSegment};
 use super::shape::LogOutline;
-use super::volume::{LockedFolder, SegmentFile, Volume, write_all, zero};
+use super::volume::{LockedFolder, SegmentFile, Volume, fill_with_zeros, write_all};
 use super::{Batch, LogMark, LogOptions, LogStats, LogStore, Recovered, Synced};
-use crate::error::{ClusterError, is_full};
+use crate::error::{ClusterError, is_disk_full};
 
 /// Size of a page. Segments are a multiple of it.
 const PAGE: usize = 4096;
@@ -53,11 +53,11 @@ struct Active {
 impl Active {
     fn new(prepared: PreparedSegment) -> Self {
         let used = UsedSegment { header: prepared.header, top: 0 };
-        Self { used, file: prepared.file, at: HEADER as u64 }
+        Self { used, file: prepared.file, at: HEADER_BYTES as u64 }
     }
 
     fn is_empty(&self) -> bool {
-        self.at == HEADER as u64
+        self.at == HEADER_BYTES as u64
     }
 }
 
@@ -72,13 +72,13 @@ impl SegmentLog {
         options: LogOptions,
     ) -> Result<(Self, Recovered), ClusterError> {
         let len = options.segment_bytes;
-        if !(MIN_SEGMENT..=MAX_SEGMENT).contains(&len) {
+        if !(MIN_SEGMENT_BYTES..=MAX_SEGMENT_BYTES).contains(&len) {
             let what = format!(
-                "a segment of the log is {MIN_SEGMENT} to {MAX_SEGMENT} bytes long, not {len}"
+                "a segment of the log is {MIN_SEGMENT_BYTES} to {MAX_SEGMENT_BYTES} bytes long, not {len}"
             );
             return Err(ClusterError::Config { what });
         }
-        let len = len.next_multiple_of(MIN_SEGMENT);
+        let len = len.next_multiple_of(MIN_SEGMENT_BYTES);
         let found = recover::recover(&*volume, &options)?;
         if found.is_none() && options.must_exist {
             let reason = format!(
@@ -89,7 +89,7 @@ impl SegmentLog {
         }
         let next = found.as_ref().map_or(1, |found| found.next);
         let maker = SegmentFactory::new(Arc::clone(&volume), options.storage, len, next)?;
-        let mut found = found.unwrap_or_else(ScannedLog::nothing);
+        let mut found = found.unwrap_or_else(ScannedLog::empty);
         let active = Self::reopen(&*volume, &maker, &mut found)?;
         let mut log = Self {
             preparer: SegmentPreparer::start(maker)?,
@@ -104,7 +104,7 @@ impl SegmentLog {
             stats: LogStats::default(),
             poisoned: None,
         };
-        log.preparer.order();
+        log.preparer.request_segment();
         Ok((log, found.recovered))
     }
 
@@ -119,7 +119,7 @@ impl SegmentLog {
             Some(used) => used,
             None => match unused.next() {
                 Some(header) => UsedSegment { header, top: 0 },
-                None => return Ok(Active::new(maker.make_usual()?)),
+                None => return Ok(Active::new(maker.make_default_size()?)),
             },
         };
         for header in unused {
@@ -128,7 +128,7 @@ impl SegmentLog {
         let name = segment_name(used.header.generation);
         let file = volume.open(&name).map_err(ClusterError::file("open", volume.path(&name)))?;
         if found.dirty {
-            let wiped = zero(&*file, found.at, used.header.len);
+            let wiped = fill_with_zeros(&*file, found.at, used.header.len);
             wiped.map_err(ClusterError::file("clear the end of", volume.path(&name)))?;
         }
         file.forget();
@@ -141,7 +141,7 @@ impl SegmentLog {
         self.preparer.settle();
     }
 
-    fn usable(&self) -> Result<(), ClusterError> {
+    fn check_usable(&self) -> Result<(), ClusterError> {
         match &self.poisoned {
             Some(first) => Err(ClusterError::Poisoned { first: first.clone() }),
             None => Ok(()),
@@ -161,55 +161,59 @@ impl SegmentLog {
 
     /// Returns the size of the records that begin a new segment. They repeat the last index, hard state and compaction point, so that
     /// deleting older segments does not lose these values.
-    fn opening(&self) -> usize {
-        let state =
-            self.shape.hard_state.as_ref().map_or(0, |_| record::padded(record::HARD_STATE_LEN));
+    fn preamble_len(&self) -> usize {
+        let state = self
+            .shape
+            .hard_state
+            .as_ref()
+            .map_or(0, |_| record::padded_record_len(record::HARD_STATE_LEN));
         let mark = self
             .shape
             .mark
             .as_ref()
-            .map_or(0, |mark| record::padded(record::mark_payload(mark).len()));
-        record::padded(0) + state + mark
+            .map_or(0, |mark| record::padded_record_len(record::mark_payload(mark).len()));
+        record::padded_record_len(0) + state + mark
     }
 
     /// Length of a batch's records.
-    fn measure(&self, batch: &Batch<'_>) -> usize {
+    fn batch_len(&self, batch: &Batch<'_>) -> usize {
         let mut len = 0;
         let mut last = self.shape.last();
         if let Some(mark) = batch.snapshot {
-            len += record::padded(record::mark_payload(mark).len());
+            len += record::padded_record_len(record::mark_payload(mark).len());
             if self.shape.is_replaced_by(mark) {
                 last = mark.index;
             }
         }
         for entry in batch.entries {
             if entry.index <= last {
-                len += record::padded(0);
+                len += record::padded_record_len(0);
             }
             last = entry.index;
-            len += record::padded(record::entry_len(entry));
+            len += record::padded_record_len(record::entry_len(entry));
         }
-        len + batch.hard_state.map_or(0, |_| record::padded(record::HARD_STATE_LEN))
+        len + batch.hard_state.map_or(0, |_| record::padded_record_len(record::HARD_STATE_LEN))
     }
 
     /// Switches to a new segment if the current one has no room for `len` bytes. A batch never spans segments, so it needs only one flush.
     fn make_room(&mut self, len: usize) -> Result<(), ClusterError> {
-        let opening = self.opening();
-        let full = (HEADER + opening + len) as u64;
+        let opening = self.preamble_len();
+        let full = (HEADER_BYTES + opening + len) as u64;
         let empty = self.active.as_ref().is_some_and(Active::is_empty);
         let need = if empty { opening + len } else { len } as u64;
         if self.active.as_ref().is_some_and(|active| active.used.header.len - active.at >= need) {
             return Ok(());
         }
-        if full > MAX_SEGMENT {
-            let reason = format!("its {len} bytes do not fit into a segment of {MAX_SEGMENT}");
+        if full > MAX_SEGMENT_BYTES {
+            let reason =
+                format!("its {len} bytes do not fit into a segment of {MAX_SEGMENT_BYTES}");
             return Err(ClusterError::Invalid { what: "a batch for the log", reason });
         }
         // A segment without records must not remain between others.
         let prepared = if empty || full > self.options.segment_bytes {
-            self.large(full)?
+            self.make_oversized_segment(full)?
         } else {
-            self.usual()?
+            self.take_prepared_segment()?
         };
         if let Some(active) = self.active.take() {
             self.older.push_back(active.used);
@@ -217,11 +221,11 @@ impl SegmentLog {
         self.stats.rolled += 1;
         self.stats.recycled += u64::from(prepared.header.recycled);
         self.active = Some(Active::new(prepared));
-        self.preparer.order();
+        self.preparer.request_segment();
         Ok(())
     }
 
-    fn usual(&mut self) -> Result<PreparedSegment, ClusterError> {
+    fn take_prepared_segment(&mut self) -> Result<PreparedSegment, ClusterError> {
         let (mut made, mut waited) = self.preparer.take();
         if made.is_err() && !waited {
             // Creating it ahead failed, perhaps long ago. Try again, because the disk may have room now.
@@ -232,32 +236,32 @@ impl SegmentLog {
     }
 
     /// Creates an oversized segment of `len` bytes, replacing the empty segments that were prepared in advance.
-    fn large(&mut self, len: u64) -> Result<PreparedSegment, ClusterError> {
-        let ready = self.usual()?;
+    fn make_oversized_segment(&mut self, len: u64) -> Result<PreparedSegment, ClusterError> {
+        let ready = self.take_prepared_segment()?;
         let empty = self.active.take_if(|active| active.is_empty());
         let headers = [Some(ready.header), empty.map(|active| active.used.header)];
         for header in headers.into_iter().flatten() {
-            if let Err(error) = self.preparer.maker().withdraw(&header) {
+            if let Err(error) = self.preparer.maker().remove_newest(&header) {
                 // It would remain between segments with records.
                 return Err(self.poison_with(error.to_string()));
             }
         }
         let len = len.max(self.options.segment_bytes);
-        self.preparer.maker().make(len.next_multiple_of(MIN_SEGMENT))
+        self.preparer.maker().make(len.next_multiple_of(MIN_SEGMENT_BYTES))
     }
 
     /// Encodes the batch's records.
-    fn frame(&mut self, batch: &Batch<'_>) {
+    fn encode_batch(&mut self, batch: &Batch<'_>) {
         let Self { frame, active, shape, .. } = self;
         let Some(active) = active else { return };
         frame.begin(active.used.header.salt, active.at, self.batch.saturating_add(1), self.chain);
         if active.is_empty() {
-            frame.plain(RecordKind::Start, 0, shape.last_term(), shape.last(), &[]);
+            frame.push_metadata(RecordKind::Start, 0, shape.last_term(), shape.last(), &[]);
             if let Some(state) = &shape.hard_state {
-                frame.hard_state(0, state);
+                frame.push_hard_state(0, state);
             }
             if let Some(mark) = &shape.mark {
-                frame.plain(
+                frame.push_metadata(
                     RecordKind::Mark,
                     0,
                     mark.term,
@@ -266,15 +270,15 @@ impl SegmentLog {
                 );
             }
         }
-        let last_if = |last: bool| if last { LAST } else { 0 };
+        let last_if = |last: bool| if last { FLAG_LAST } else { 0 };
         let mut last_index = shape.last();
         if let Some(mark) = batch.snapshot {
             let mut flags = last_if(batch.entries.is_empty() && batch.hard_state.is_none());
             if shape.is_replaced_by(mark) {
-                flags |= REPLACES;
+                flags |= FLAG_REPLACES;
                 last_index = mark.index;
             }
-            frame.plain(
+            frame.push_metadata(
                 RecordKind::Mark,
                 flags,
                 mark.term,
@@ -284,14 +288,14 @@ impl SegmentLog {
         }
         for (n, entry) in batch.entries.iter().enumerate() {
             if entry.index <= last_index {
-                frame.plain(RecordKind::Truncate, 0, entry.term, entry.index, &[]);
+                frame.push_metadata(RecordKind::Truncate, 0, entry.term, entry.index, &[]);
             }
             last_index = entry.index;
             let last = n + 1 == batch.entries.len() && batch.hard_state.is_none();
-            frame.entry(last_if(last), entry);
+            frame.push_entry(last_if(last), entry);
         }
         if let Some(state) = batch.hard_state {
-            frame.hard_state(LAST, state);
+            frame.push_hard_state(FLAG_LAST, state);
         }
     }
 
@@ -301,7 +305,7 @@ impl SegmentLog {
             return Err(self.poison_with("there is no segment to write to".to_owned()));
         };
         let name = segment_name(active.used.header.generation);
-        let mut parts = thread(&self.frame, entries);
+        let mut parts = interleave_slices(&self.frame, entries);
         let end = active.at + self.frame.len() as u64;
         // Pad the write to a whole page, so that the system need not read the page first.
         let rest = usize::try_from(end.next_multiple_of(PAGE as u64) - end).unwrap_or(0);
@@ -310,7 +314,7 @@ impl SegmentLog {
         match written {
             Ok(calls) => self.stats.writes += calls,
             // Nothing was written, and there may be room later.
-            Err((0, error)) if is_full(&error) => {
+            Err((0, error)) if is_disk_full(&error) => {
                 return Err(ClusterError::file("write to", self.volume.path(&name))(error));
             }
             Err((_, error)) => return Err(self.poison("write to", &name, &error)),
@@ -323,7 +327,7 @@ impl SegmentLog {
     }
 
     /// Updates the in-memory log metadata after `batch` was written. Returns whether the batch replaced the whole log.
-    fn accept(&mut self, batch: &Batch<'_>) -> bool {
+    fn apply_batch(&mut self, batch: &Batch<'_>) -> bool {
         self.stats.batches += 1;
         self.stats.entries += batch.entries.len() as u64;
         self.stats.payload_bytes += self.frame.threaded as u64;
@@ -333,13 +337,13 @@ impl SegmentLog {
         let replaced = batch.snapshot.is_some_and(|mark| self.shape.is_replaced_by(mark));
         let first = batch.entries.iter().map(|entry| entry.index).min();
         let void_from = if replaced { Some(0) } else { first };
-        self.shape.accept(batch);
+        self.shape.apply_batch(batch);
         let last = self.shape.last();
         if let Some(active) = &mut self.active {
             active.at += self.frame.len() as u64;
             if let Some(from) = void_from {
                 let older = self.older.iter_mut().map(|used| &mut used.top);
-                recover::void(older.chain([&mut active.used.top]), from);
+                recover::clamp_last_indexes(older.chain([&mut active.used.top]), from);
             }
             if !batch.entries.is_empty() {
                 active.used.top = last;
@@ -349,7 +353,7 @@ impl SegmentLog {
     }
 
     /// Queues the oldest segments for removal if they hold no entry after `index`. Always keeps the newest segment that has records.
-    fn drop_behind(&mut self, index: u64) {
+    fn retire_segments_through(&mut self, index: u64) {
         // Keep the newest segment with records, which has the hard state and the mark.
         let keep = usize::from(self.active.as_ref().is_none_or(Active::is_empty));
         while self.older.len() > keep
@@ -365,21 +369,21 @@ impl SegmentLog {
 
 impl LogStore for SegmentLog {
     fn append(&mut self, batch: Batch<'_>) -> Result<Synced, ClusterError> {
-        self.usable()?;
+        self.check_usable()?;
         self.shape.check(&batch)?;
         if !batch.is_empty() {
-            self.make_room(self.measure(&batch))?;
-            self.frame(&batch);
+            self.make_room(self.batch_len(&batch))?;
+            self.encode_batch(&batch);
             self.write(batch.entries)?;
-            if self.accept(&batch) {
-                self.drop_behind(self.shape.base());
+            if self.apply_batch(&batch) {
+                self.retire_segments_through(self.shape.base());
             }
         }
         Ok(Synced::through(self.shape.last()))
     }
 
     fn compact(&mut self, mark: &LogMark) -> Result<(), ClusterError> {
-        self.usable()?;
+        self.check_usable()?;
         let settled = self.shape.mark.as_ref().map_or(0, |mark| mark.index);
         if mark.index > settled {
             if self.shape.is_replaced_by(mark) {
@@ -391,7 +395,7 @@ impl LogStore for SegmentLog {
             }
             let _synced = self.append(Batch { snapshot: Some(mark), ..Batch::default() })?;
         }
-        self.drop_behind(mark.index);
+        self.retire_segments_through(mark.index);
         Ok(())
     }
 
@@ -402,7 +406,7 @@ impl LogStore for SegmentLog {
 }
 
 /// Interleaves the record headers with the entries' data for a vectored write.
-fn thread<'a>(frame: &'a EncodedBatch, entries: &'a [Entry]) -> Vec<IoSlice<'a>> {
+fn interleave_slices<'a>(frame: &'a EncodedBatch, entries: &'a [Entry]) -> Vec<IoSlice<'a>> {
     let mut parts = Vec::with_capacity(3 * frame.cuts.len() + 1);
     let with_bytes =
         entries.iter().filter(|entry| !entry.data.is_empty() || !entry.context.is_empty());

@@ -136,7 +136,7 @@ pub fn socket(group: SocketAddr, on: IpAddr) -> Result<UdpSocket, ClusterError> 
         bind(&socket, &SocketAddr::new(any, group.port()))?;
         Ok::<_, rustix::io::Errno>(UdpSocket::from(socket))
     };
-    let socket = open().map_err(|error| unusable(group, &error))?;
+    let socket = open().map_err(|error| discovery_error(group, &error))?;
     let joined = match (group.ip(), on) {
         (IpAddr::V4(ip), IpAddr::V4(on)) if ip.is_multicast() => {
             let sent_there = sockopt::set_ip_multicast_if(&socket, &on);
@@ -149,11 +149,11 @@ pub fn socket(group: SocketAddr, on: IpAddr) -> Result<UdpSocket, ClusterError> 
         (IpAddr::V4(_), _) => socket.set_broadcast(true),
         (IpAddr::V6(_), _) => Ok(()),
     };
-    joined.map_err(|error| unusable(group, &error))?;
+    joined.map_err(|error| discovery_error(group, &error))?;
     Ok(socket)
 }
 
-fn unusable(group: SocketAddr, error: &dyn std::error::Error) -> ClusterError {
+fn discovery_error(group: SocketAddr, error: &dyn std::error::Error) -> ClusterError {
     let what = format!("cannot look for nodes on the local network through {group}: {error}");
     ClusterError::Config { what }
 }
@@ -171,11 +171,12 @@ pub fn start(
     period: Duration,
     is_member: Arc<dyn Fn(&NodeKey) -> bool + Send + Sync>,
 ) -> Result<(Discovery, mpsc::Receiver<Hint>), ClusterError> {
-    let runtime = tokio::runtime::Handle::try_current().map_err(|error| unusable(group, &error))?;
-    socket.set_nonblocking(true).map_err(|error| unusable(group, &error))?;
+    let runtime =
+        tokio::runtime::Handle::try_current().map_err(|error| discovery_error(group, &error))?;
+    socket.set_nonblocking(true).map_err(|error| discovery_error(group, &error))?;
     let _entered = runtime.enter();
     let socket =
-        tokio::net::UdpSocket::from_std(socket).map_err(|error| unusable(group, &error))?;
+        tokio::net::UdpSocket::from_std(socket).map_err(|error| discovery_error(group, &error))?;
     let (hints, receiver) = mpsc::channel(MAX_REMEMBERED);
     let task = runtime.spawn(run(socket, group, local_beacon, period, is_member, hints));
     Ok((Discovery(task.abort_handle()), receiver))

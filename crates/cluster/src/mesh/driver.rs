@@ -15,7 +15,7 @@ use super::{Datagram, Event, Mesh, MeshConfig, Out, PeerStatus, Rejected};
 use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId};
 use crate::lease::{BootTime, boot_clock};
-use crate::timer::{next_period, period_number};
+use crate::timer::{period_number, sleep_until_next_period};
 
 /// Maximum number of events that may wait to be received; more are dropped and counted.
 const MAX_EVENTS: usize = 256;
@@ -23,7 +23,7 @@ const MAX_EVENTS: usize = 256;
 /// largest cluster.
 const MAX_WAITING: usize = 256;
 /// Maximum number of datagram batches that one call to [`Pump::receive`] handles.
-const BATCHES_A_TURN: usize = 8;
+const MAX_BATCHES_PER_RECEIVE: usize = 8;
 
 /// Counters of the UDP socket on which members exchange heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -88,9 +88,9 @@ impl Pump {
         let offload = Offload::NoSegmentation;
         let receive = ReceiveOptions { mtu: 256, batch: 32, offload, ..ReceiveOptions::default() };
         let receiver =
-            BatchReceiver::new(socket.clone(), receive).map_err(|error| unusable(&error))?;
+            BatchReceiver::new(socket.clone(), receive).map_err(|error| socket_error(&error))?;
         let sending = SendOptions { queue: MAX_WAITING, offload };
-        let sender = BatchSender::new(socket, sending).map_err(|error| unusable(&error))?;
+        let sender = BatchSender::new(socket, sending).map_err(|error| socket_error(&error))?;
         let (events, event_receiver) = mpsc::channel(MAX_EVENTS);
         let shared = Driven { mesh: Mesh::new(config), stats: MeshStats::default() };
         let shared = Arc::new(Mutex::new(shared));
@@ -114,12 +114,12 @@ impl Pump {
 
     /// Receives and handles a limited number of datagrams. Returns `false` once the socket is drained.
     pub fn receive(&mut self, now: BootTime) -> bool {
-        for _ in 0..BATCHES_A_TURN {
+        for _ in 0..MAX_BATCHES_PER_RECEIVE {
             match self.receiver.try_receive() {
                 Ok(0) => return false,
                 Ok(_) => {}
                 Err(error) => {
-                    self.failed(&error);
+                    self.record_failure(&error);
                     return false;
                 }
             }
@@ -150,11 +150,11 @@ impl Pump {
                     drop(self.sender.take_refused());
                 }
             }
-            Err(error) => self.failed(&error),
+            Err(error) => self.record_failure(&error),
         }
     }
 
-    fn failed(&self, error: &PacketError) {
+    fn record_failure(&self, error: &PacketError) {
         let failures = &mut self.shared.lock().stats.failures;
         *failures += 1;
         if failures.is_power_of_two() {
@@ -193,12 +193,12 @@ pub fn start(
     socket: UdpSocket,
     config: MeshConfig,
 ) -> Result<(MeshHandle, mpsc::Receiver<Event>), ClusterError> {
-    let runtime = tokio::runtime::Handle::try_current().map_err(|error| unusable(&error))?;
+    let runtime = tokio::runtime::Handle::try_current().map_err(|error| socket_error(&error))?;
     // The runtime's own handle of the socket, which only reports when it is readable.
-    let ready = socket.try_clone().map_err(|error| unusable(&error))?;
+    let ready = socket.try_clone().map_err(|error| socket_error(&error))?;
     let (pump, event_receiver) = Pump::new(Arc::new(socket), config)?;
     let _entered = runtime.enter();
-    let ready = tokio::net::UdpSocket::from_std(ready).map_err(|error| unusable(&error))?;
+    let ready = tokio::net::UdpSocket::from_std(ready).map_err(|error| socket_error(&error))?;
     let shared = pump.shared.clone();
     let task = runtime.spawn(run(pump, ready, config.period)).abort_handle();
     Ok((MeshHandle { shared, task: Some(Arc::new(Task(task))) }, event_receiver))
@@ -206,11 +206,11 @@ pub fn start(
 
 async fn run(mut pump: Pump, socket: tokio::net::UdpSocket, period: Duration) {
     let period = period.max(Duration::from_millis(1));
-    let mut tick = std::pin::pin!(next_period(period));
+    let mut tick = std::pin::pin!(sleep_until_next_period(period));
     loop {
         tokio::select! {
             () = &mut tick => {
-                tick.set(next_period(period));
+                tick.set(sleep_until_next_period(period));
                 pump.send_with(|mesh, out| mesh.tick_in_period(period_number(period), boot_clock(), out));
                 // After an error of the socket, datagrams may still be waiting.
                 let _more = pump.receive(boot_clock());
@@ -279,6 +279,6 @@ impl MeshHandle {
     }
 }
 
-fn unusable(error: &dyn std::error::Error) -> ClusterError {
+fn socket_error(error: &dyn std::error::Error) -> ClusterError {
     ClusterError::Config { what: format!("the mesh cannot use its UDP socket: {error}") }
 }

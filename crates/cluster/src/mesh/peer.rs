@@ -10,9 +10,9 @@ use crate::lease::BootTime;
 
 /// Maximum number of shared secrets that are accepted per peer. Each new connection yields a new secret, and the two sides do not switch at
 /// the same moment.
-const SECRETS: usize = 4;
+const MAX_SECRETS: usize = 4;
 /// Maximum number of heartbeats that may be unanswered at a time.
-const PROBES: usize = 32;
+const MAX_PENDING_PROBES: usize = 32;
 
 /// How a peer is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -75,7 +75,7 @@ pub(super) struct MeshPeer {
     pub(super) addr: Option<SocketAddr>,
     /// The authentication keys shared with the peer, oldest first. Outgoing messages use the newest keys.
     pub(super) keys: Vec<SealKeys>,
-    probes: [Probe; PROBES],
+    probes: [Probe; MAX_PENDING_PROBES],
     next_probe: usize,
     /// The results of recent direct heartbeats, as `(bitmap, count)`. Bit 0 is the newest heartbeat, and a set bit means that it was
     /// answered.
@@ -102,8 +102,8 @@ impl MeshPeer {
             id,
             mac,
             addr,
-            keys: Vec::with_capacity(SECRETS),
-            probes: [Probe::default(); PROBES],
+            keys: Vec::with_capacity(MAX_SECRETS),
+            probes: [Probe::default(); MAX_PENDING_PROBES],
             next_probe: 0,
             outcomes: (0, 0),
             direct: Rtt::default(),
@@ -120,22 +120,22 @@ impl MeshPeer {
     }
 
     /// Makes `secret` the newest secret for authenticating this peer's datagrams. A secret that is already known keeps its replay counters.
-    pub(super) fn secret(&mut self, secret: [u8; 32], me: RaftId) {
-        if let Some(place) = self.keys.iter().position(|keys| keys.is_of(&secret)) {
+    pub(super) fn add_secret(&mut self, secret: [u8; 32], me: RaftId) {
+        if let Some(place) = self.keys.iter().position(|keys| keys.has_secret(&secret)) {
             self.keys[place..].rotate_left(1);
             return;
         }
-        if self.keys.len() >= SECRETS {
+        if self.keys.len() >= MAX_SECRETS {
             self.keys.remove(0);
         }
         self.keys.push(SealKeys::new(secret, me, self.id));
     }
 
     /// Records that heartbeat `id` was sent at time `at` and awaits a reply.
-    pub(super) fn probing(&mut self, id: u32, at: BootTime, relayed: bool) {
+    pub(super) fn record_probe(&mut self, id: u32, at: BootTime, relayed: bool) {
         self.count_lost(self.next_probe);
         self.probes[self.next_probe] = Probe { id, at, relayed, open: true, late: false };
-        self.next_probe = (self.next_probe + 1) % PROBES;
+        self.next_probe = (self.next_probe + 1) % MAX_PENDING_PROBES;
         self.sent += u64::from(!relayed);
         self.since.get_or_insert(at);
         self.is_awaited = true;
@@ -153,7 +153,7 @@ impl MeshPeer {
 
     /// Records the reply to heartbeat `id` and returns its measurement. Returns `None` if that heartbeat was already answered, is too old,
     /// or was never sent.
-    pub(super) fn answer(&mut self, id: u32, now: BootTime) -> Option<ProbeAnswer> {
+    pub(super) fn record_answer(&mut self, id: u32, now: BootTime) -> Option<ProbeAnswer> {
         let probe = self.probes.iter_mut().find(|probe| probe.open && probe.id == id)?;
         probe.open = false;
         let measured = if probe.relayed { &self.relayed } else { &self.direct }.smoothed.is_some();
@@ -168,7 +168,7 @@ impl MeshPeer {
             self.answered += 1;
             self.is_awaited = false;
             if !late {
-                self.outcome(true);
+                self.record_outcome(true);
             }
         }
         Some(answer)
@@ -176,9 +176,9 @@ impl MeshPeer {
 
     /// Counts as lost each direct heartbeat that has had no reply for `limit` plus the expected round-trip time.
     pub(super) fn expire(&mut self, now: BootTime, limit: Duration) {
-        for place in 0..PROBES {
+        for place in 0..MAX_PENDING_PROBES {
             let Probe { at, relayed, open: true, .. } = self.probes[place] else { continue };
-            let patience = if relayed { &self.relayed } else { &self.direct }.patience();
+            let patience = if relayed { &self.relayed } else { &self.direct }.reply_timeout();
             if now.since(at) >= limit.saturating_add(patience) {
                 self.count_lost(place);
             }
@@ -190,18 +190,18 @@ impl MeshPeer {
         let lost = probe.open && !probe.late && !probe.relayed;
         probe.late = true;
         if lost {
-            self.outcome(false);
+            self.record_outcome(false);
         }
     }
 
-    fn outcome(&mut self, answered: bool) {
+    fn record_outcome(&mut self, answered: bool) {
         let (bits, count) = self.outcomes;
         self.outcomes = ((bits << 1) | u64::from(answered), (count + 1).min(u64::BITS));
     }
 
     /// Whether the direct path to the peer may be down: the peer is already relayed or suspected, or has been silent for `doubt` plus the
     /// expected round-trip time.
-    pub(super) fn is_doubtful(
+    pub(super) fn may_be_unreachable(
         &self,
         now: BootTime,
         awake_since: BootTime,
@@ -211,22 +211,28 @@ impl MeshPeer {
         let silent = heard.map(|heard| now.since(heard.max(awake_since)));
         let certain = matches!(self.reach, Reach::Relayed { .. } | Reach::Suspect);
         certain
-            || silent.is_some_and(|silent| silent >= doubt.saturating_add(self.direct.patience()))
+            || silent
+                .is_some_and(|silent| silent >= doubt.saturating_add(self.direct.reply_timeout()))
     }
 
     /// Determines whether the peer is reachable directly, through a relay, or not at all. A path is down after silence for `limit` plus the
     /// expected round-trip time. If this node was paused, the timeout for the current path restarts at `awake_since`.
-    pub(super) fn reached(&self, now: BootTime, awake_since: BootTime, limit: Duration) -> Reach {
+    pub(super) fn reachability(
+        &self,
+        now: BootTime,
+        awake_since: BootTime,
+        limit: Duration,
+    ) -> Reach {
         let within = |last: Option<BootTime>, stands: bool, patience: Duration| {
             let from = if stands { awake_since } else { BootTime(0) };
             last.is_some_and(|last| now.since(last.max(from)) < limit.saturating_add(patience))
         };
         let was_direct = self.reach == Reach::Direct;
         let was_relayed = matches!(self.reach, Reach::Relayed { .. });
-        if within(self.last_direct, was_direct, self.direct.patience()) {
+        if within(self.last_direct, was_direct, self.direct.reply_timeout()) {
             return Reach::Direct;
         }
-        if within(self.last_relayed, was_relayed, self.relayed.patience()) {
+        if within(self.last_relayed, was_relayed, self.relayed.reply_timeout()) {
             return Reach::Relayed { via: self.via.0, hops: self.via.1 };
         }
         // It has not been sent heartbeats for long enough to decide.
@@ -275,7 +281,7 @@ impl Rtt {
     }
 
     /// The reply timeout: `smoothed RTT + 4 * RTT variation`.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn reply_timeout(&self) -> Duration {
         self.smoothed.unwrap_or_default().saturating_add(self.variation.saturating_mul(4))
     }
 }
@@ -293,7 +299,7 @@ mod tests {
     fn round_trips_are_smoothed_as_rfc_6298_says() {
         let mut rtt = Rtt::default();
         rtt.sample(ms(100));
-        assert_eq!((rtt.smoothed, rtt.patience()), (Some(ms(100)), ms(300)));
+        assert_eq!((rtt.smoothed, rtt.reply_timeout()), (Some(ms(100)), ms(300)));
         rtt.sample(ms(180));
         // 3/4 of 50 and 1/4 of 80; 7/8 of 100 and 1/8 of 180.
         assert_eq!(
@@ -319,10 +325,10 @@ mod tests {
         fn loss_is_the_share_of_unanswered_heartbeats(answers in prop::collection::vec(any::<bool>(), 1..200)) {
             let mut peer = MeshPeer::new(2, MacAddr([2; 6]), None);
             for (id, answered) in (0..).zip(&answers) {
-                peer.probing(id, BootTime(u64::from(id)), false);
+                peer.record_probe(id, BootTime(u64::from(id)), false);
                 if *answered {
-                    assert!(peer.answer(id, BootTime(u64::from(id) + 1)).is_some());
-                    assert!(peer.answer(id, BootTime(u64::from(id) + 1)).is_none(), "once only");
+                    assert!(peer.record_answer(id, BootTime(u64::from(id) + 1)).is_some());
+                    assert!(peer.record_answer(id, BootTime(u64::from(id) + 1)).is_none(), "once only");
                 }
             }
             peer.expire(BootTime(u64::MAX), Duration::ZERO);

@@ -16,7 +16,7 @@ use crate::ids::{NodeKey, RaftId};
 use crate::lease::BootTime;
 
 /// Maximum number of messages that this node relays per tick.
-const MAX_PASSED_ON: u32 = 256;
+const MAX_RELAYED_PER_TICK: u32 = 256;
 /// A responsive peer gets a heartbeat every `members / MEMBERS_PER_TICK` ticks, which limits traffic in large clusters.
 const MEMBERS_PER_TICK: usize = 3;
 /// Maximum number of ticks between heartbeats to a peer. This bounds the time to detect a failure.
@@ -90,7 +90,7 @@ impl Mesh {
     pub fn secret(&mut self, id: RaftId, secret: [u8; 32]) {
         let me = self.config.me;
         if let Some(peer) = self.find(id) {
-            peer.secret(secret, me);
+            peer.add_secret(secret, me);
         }
     }
 
@@ -117,14 +117,14 @@ impl Mesh {
         let duration_ms = now.since(started).as_millis();
         self.ticks = self.ticks.wrapping_add(1);
         self.passed_on = 0;
-        let limit = self.limit();
+        let limit = self.silence_timeout();
         let ticks_apart = ((self.peers.len() + 1) / MEMBERS_PER_TICK).clamp(1, MAX_TICKS_APART);
         let round = |number: u128| number / ticks_apart as u128;
         let is_for_all = ticks_apart == 1 || round(number) != round(self.period_number);
         self.period_number = number;
         for place in 0..self.peers.len() {
             self.peers[place].expire(now, limit);
-            self.judge(place, now, out);
+            self.update_reachability(place, now, out);
             if !is_for_all && self.peers[place].skip_heartbeat(now) {
                 continue;
             }
@@ -132,9 +132,9 @@ impl Mesh {
             self.probe(place, place, heartbeat, now, out);
             let peer = &self.peers[place];
             // Early enough to know another path before the direct one is given up.
-            if peer.is_doubtful(now, self.awake_since, two) {
+            if peer.may_be_unreachable(now, self.awake_since, two) {
                 let to = peer.mac;
-                if let Some(relay) = self.relay(|peer| peer.mac != to) {
+                if let Some(relay) = self.pick_relay(|peer| peer.mac != to) {
                     self.probe(place, relay, heartbeat, now, out);
                 }
             }
@@ -153,8 +153,8 @@ impl Mesh {
         out: &mut impl Out,
     ) -> Result<(), Reject> {
         let taken = self
-            .prove(bytes, from)
-            .and_then(|(place, message)| self.take(place, message, now, out));
+            .authenticate(bytes, from)
+            .and_then(|(place, message)| self.handle_message(place, message, now, out));
         if let Err(why) = taken {
             self.rejected.count(why);
         }
@@ -196,7 +196,7 @@ impl Mesh {
         self.rejected
     }
 
-    fn limit(&self) -> Duration {
+    fn silence_timeout(&self) -> Duration {
         self.config.period.saturating_mul(self.config.missed)
     }
 
@@ -205,13 +205,13 @@ impl Mesh {
     }
 
     /// Authenticates a datagram and checks that it is not a replay. Returns the sender's index in `peers` and the parsed message.
-    fn prove<'a>(
+    fn authenticate<'a>(
         &mut self,
         bytes: &'a [u8],
         from: SocketAddr,
     ) -> Result<(usize, Message<'a>), Reject> {
         let sealed = SealedDatagram::split(bytes).ok_or(Reject::Length)?;
-        if !sealed.is_of_this_version() {
+        if !sealed.is_current_version() {
             return Err(Reject::Version);
         }
         let sender = sealed.sender();
@@ -224,8 +224,8 @@ impl Mesh {
             return Err(Reject::Unkeyed);
         }
         let keys =
-            peer.keys.iter_mut().rev().find(|keys| keys.proves(&sealed)).ok_or(Reject::Forged)?;
-        if !keys.take(sealed.counter()) {
+            peer.keys.iter_mut().rev().find(|keys| keys.verify(&sealed)).ok_or(Reject::Forged)?;
+        if !keys.accept_counter(sealed.counter()) {
             return Err(Reject::Replayed);
         }
         peer.addr.get_or_insert(from);
@@ -241,7 +241,7 @@ impl Mesh {
 
     /// Handles a message from the peer at index `place`: replies to a heartbeat, records a reply, or relays a message addressed to another
     /// node.
-    fn take(
+    fn handle_message(
         &mut self,
         place: usize,
         message: Message<'_>,
@@ -258,7 +258,7 @@ impl Mesh {
         let speaker =
             self.peers.iter().position(|peer| peer.mac == origin).ok_or(Reject::Misaddressed)?;
         if message.to != self.mac {
-            return self.pass_on(neighbour, origin, message.to, control, out);
+            return self.forward(neighbour, origin, message.to, control, out);
         }
         match control {
             Control::Heartbeat(_) => {
@@ -273,14 +273,14 @@ impl Mesh {
                 if heartbeat.source != self.mac {
                     return Err(Reject::Misaddressed);
                 }
-                self.answered(speaker, place, heartbeat, now, out)
+                self.handle_answer(speaker, place, heartbeat, now, out)
             }
         }
     }
 
     /// Records a heartbeat reply that `speaker` sent and `neighbour` delivered. Both are indexes into `peers`, and are equal for a direct
     /// reply.
-    fn answered(
+    fn handle_answer(
         &mut self,
         speaker: usize,
         neighbour: usize,
@@ -290,7 +290,7 @@ impl Mesh {
     ) -> Result<(), Reject> {
         let via = self.peers[neighbour].id;
         let peer = &mut self.peers[speaker];
-        let answer = peer.answer(heartbeat.id, now).ok_or(Reject::Unasked)?;
+        let answer = peer.record_answer(heartbeat.id, now).ok_or(Reject::Unasked)?;
         if answer.relayed {
             peer.relayed.sample(answer.rtt);
             peer.last_relayed = Some(now);
@@ -299,12 +299,12 @@ impl Mesh {
             peer.direct.sample(answer.rtt);
             peer.last_direct = Some(now);
         }
-        self.judge(speaker, now, out);
+        self.update_reachability(speaker, now, out);
         Ok(())
     }
 
     /// Forwards a message one hop further, to its receiver or towards it.
-    fn pass_on(
+    fn forward(
         &mut self,
         neighbour: MacAddr,
         origin: MacAddr,
@@ -326,8 +326,9 @@ impl Mesh {
             self.peers.iter().position(|peer| peer.mac == to).ok_or(Reject::Misaddressed)?;
         let direct = self.peers[target].reach == Reach::Direct;
         let fits = |peer: &MeshPeer| ![neighbour, origin, to].contains(&peer.mac);
-        let next = if direct { Some(target) } else { self.relay(fits) }.ok_or(Reject::NoWay)?;
-        if self.passed_on >= MAX_PASSED_ON {
+        let next =
+            if direct { Some(target) } else { self.pick_relay(fits) }.ok_or(Reject::NoWay)?;
+        if self.passed_on >= MAX_RELAYED_PER_TICK {
             return Err(Reject::NoWay);
         }
         self.passed_on += 1;
@@ -336,7 +337,7 @@ impl Mesh {
     }
 
     /// Picks a relay among the directly reachable peers that satisfy `fits`, rotating with each tick. Returns the peer's index.
-    fn relay(&self, fits: impl Fn(&MeshPeer) -> bool) -> Option<usize> {
+    fn pick_relay(&self, fits: impl Fn(&MeshPeer) -> bool) -> Option<usize> {
         let direct = |(_, peer): &(usize, &MeshPeer)| peer.reach == Reach::Direct && fits(peer);
         let count = self.peers.iter().enumerate().filter(direct).count();
         let chosen = self.ticks.checked_rem(count)?;
@@ -356,7 +357,7 @@ impl Mesh {
         self.next_id = self.next_id.wrapping_add(1);
         let heartbeat = Heartbeat { id: self.next_id, ..heartbeat };
         if self.send(by, to, Control::Heartbeat(heartbeat), out) {
-            self.peers[target].probing(heartbeat.id, now, by != target);
+            self.peers[target].record_probe(heartbeat.id, now, by != target);
         }
     }
 
@@ -378,8 +379,8 @@ impl Mesh {
     }
 
     /// Updates how a peer is reached, and reports a change as an event.
-    fn judge(&mut self, place: usize, now: BootTime, out: &mut impl Out) {
-        let reach = self.peers[place].reached(now, self.awake_since, self.limit());
+    fn update_reachability(&mut self, place: usize, now: BootTime, out: &mut impl Out) {
+        let reach = self.peers[place].reachability(now, self.awake_since, self.silence_timeout());
         let peer = &mut self.peers[place];
         let before = std::mem::replace(&mut peer.reach, reach);
         let peer = peer.id;

@@ -39,7 +39,7 @@ impl SealKeys {
         Self { secret, send, receive, counter: 0, window: ReplayWindow::default() }
     }
 
-    pub(super) fn is_of(&self, secret: &[u8; 32]) -> bool {
+    pub(super) fn has_secret(&self, secret: &[u8; 32]) -> bool {
         self.secret == *secret
     }
 
@@ -56,7 +56,7 @@ impl SealKeys {
     }
 
     /// Whether the datagram's authentication code is valid for these keys.
-    pub(super) fn proves(&self, sealed: &SealedDatagram<'_>) -> bool {
+    pub(super) fn verify(&self, sealed: &SealedDatagram<'_>) -> bool {
         let expected = mac(&self.receive, sealed.message, &sealed.trailer[..17]);
         // Compare all bytes, so that the time does not depend on the first difference.
         let pairs = expected.iter().zip(&sealed.trailer[17..]);
@@ -64,8 +64,8 @@ impl SealKeys {
     }
 
     /// Records a datagram's counter for replay protection. Returns `false` if the counter was already seen or is too old to check.
-    pub(super) fn take(&mut self, counter: u64) -> bool {
-        self.window.take(counter)
+    pub(super) fn accept_counter(&mut self, counter: u64) -> bool {
+        self.window.accept(counter)
     }
 }
 
@@ -96,19 +96,19 @@ impl<'a> SealedDatagram<'a> {
         matches!(message.len(), 46 | 52).then_some(Self { message, trailer })
     }
 
-    pub(super) fn is_of_this_version(&self) -> bool {
+    pub(super) fn is_current_version(&self) -> bool {
         self.trailer[0] == VERSION
     }
 
     pub(super) fn counter(&self) -> u64 {
-        self.number(1)
+        self.u64_at(1)
     }
 
     pub(super) fn sender(&self) -> RaftId {
-        self.number(9)
+        self.u64_at(9)
     }
 
-    fn number(&self, at: usize) -> u64 {
+    fn u64_at(&self, at: usize) -> u64 {
         self.trailer[at..at + 8].iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 }
@@ -122,7 +122,7 @@ struct ReplayWindow {
 }
 
 impl ReplayWindow {
-    fn take(&mut self, counter: u64) -> bool {
+    fn accept(&mut self, counter: u64) -> bool {
         if counter > self.highest {
             let further = u32::try_from(counter - self.highest).unwrap_or(u32::MAX);
             self.taken = self.taken.checked_shl(further).unwrap_or(0) | 1;
@@ -159,7 +159,7 @@ mod tests {
                 let highest = taken.iter().max().copied().unwrap_or(0);
                 let expected = counter > 0 && !taken.contains(&counter)
                     && (counter > highest || highest - counter < 64);
-                prop_assert_eq!(window.take(counter), expected, "{} after {}", counter, highest);
+                prop_assert_eq!(window.accept(counter), expected, "{} after {}", counter, highest);
                 if expected {
                     taken.insert(counter);
                 }
@@ -180,13 +180,13 @@ mod tests {
             let total = datagram.len();
             let sealed = SealedDatagram::split(&datagram).unwrap();
             let theirs = SealKeys::new(secret, peer, me);
-            prop_assert!(theirs.proves(&sealed) && sealed.is_of_this_version());
+            prop_assert!(theirs.verify(&sealed) && sealed.is_current_version());
             prop_assert_eq!((sealed.sender(), sealed.counter(), sealed.message), (me, 1, &message[..len]));
-            prop_assert!(!mine.proves(&sealed), "sent back");
-            prop_assert!(!SealKeys::new(secret, peer, me.wrapping_add(1)).proves(&sealed), "another pair");
+            prop_assert!(!mine.verify(&sealed), "sent back");
+            prop_assert!(!SealKeys::new(secret, peer, me.wrapping_add(1)).verify(&sealed), "another pair");
             let mut bent = datagram.clone();
             bent[flip % (total * 8) / 8] ^= 1 << (flip % 8);
-            prop_assert!(!theirs.proves(&SealedDatagram::split(&bent).unwrap()));
+            prop_assert!(!theirs.verify(&SealedDatagram::split(&bent).unwrap()));
         }
 
         #[test]

@@ -9,7 +9,7 @@ use iroh::endpoint::{
     TransportErrorCode,
 };
 
-use super::endpoint::{ADDRESSEE, JOIN_ALPN, addressee, lane_of_alpn};
+use super::endpoint::{ADDRESSEE_ALPN_PREFIX, JOIN_ALPN, addressee_alpn, lane_of_alpn};
 use super::gate::RateLimiter;
 use super::half_open::{HalfOpen, HandshakePermit};
 use super::refusals::Refusal;
@@ -24,17 +24,16 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
     let limits = &shared.limits;
     let mut gate = RateLimiter::new(limits.connections, limits.connections_each);
     let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
-    let local_addressee = addressee(shared.endpoint.id());
+    let local_addressee = addressee_alpn(shared.endpoint.id());
     while let Some(incoming) = shared.endpoint.accept().await {
         let IncomingAddr::Ip(address) = incoming.remote_addr() else {
             incoming.ignore();
             continue;
         };
-        let protocols = protocols(&incoming);
-        if protocols
-            .iter()
-            .any(|protocol| protocol.starts_with(ADDRESSEE) && *protocol != local_addressee)
-        {
+        let protocols = offered_protocols(&incoming);
+        if protocols.iter().any(|protocol| {
+            protocol.starts_with(ADDRESSEE_ALPN_PREFIX) && *protocol != local_addressee
+        }) {
             incoming.ignore();
             continue;
         }
@@ -56,29 +55,31 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
             incoming.ignore();
             continue;
         }
-        let Some(shaking) = half_open.enter(ip) else {
+        let Some(shaking) = half_open.try_acquire(ip) else {
             shared.refusals.count(Refusal::HalfOpen, format_args!("a handshake with {address}"));
             incoming.refuse();
             continue;
         };
-        shared.spawn(take_in(Arc::clone(&shared), incoming, address, shaking));
+        shared.spawn(handle_incoming(Arc::clone(&shared), incoming, address, shaking));
     }
 }
 
 /// Returns the ALPN protocols that the client offers. The list is empty if the TLS handshake cannot be read yet.
-fn protocols(incoming: &Incoming) -> Vec<Bytes> {
+fn offered_protocols(incoming: &Incoming) -> Vec<Bytes> {
     let asked = incoming.decrypt().and_then(|hello| hello.alpns());
     asked.into_iter().flatten().map_while(Result::ok).collect()
 }
 
 /// Completes the handshake and serves the connection.
-async fn take_in(
+async fn handle_incoming(
     shared: Arc<NetworkState>,
     incoming: Incoming,
     address: SocketAddr,
     shaking: HandshakePermit,
 ) {
-    let shaken = tokio::time::timeout(shared.limits.hello, shake(&shared, incoming, address)).await;
+    let shaken =
+        tokio::time::timeout(shared.limits.hello, complete_handshake(&shared, incoming, address))
+            .await;
     let connection = match shaken {
         Ok(Some(connection)) => connection,
         Ok(None) => return,
@@ -93,7 +94,7 @@ async fn take_in(
     }
 }
 
-async fn shake(
+async fn complete_handshake(
     shared: &NetworkState,
     incoming: Incoming,
     address: SocketAddr,

@@ -20,7 +20,7 @@ impl Backoff {
     }
 
     /// Returns the current delay with ±25% jitter, and doubles the delay for the next call.
-    pub(crate) fn wait(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let wait = self.next;
         self.next = (wait * 2).min(self.longest);
         // Xorshift: enough to tell nodes apart.
@@ -42,16 +42,17 @@ mod tests {
         let longest = Duration::from_secs(1);
         let mut backoff = Backoff::new(first, longest, 7);
         for expected in [50, 100, 200, 400, 800, 1000, 1000].map(Duration::from_millis) {
-            let wait = backoff.wait();
+            let wait = backoff.next_delay();
             assert!(
                 wait >= expected * 3 / 4 && wait <= expected * 5 / 4,
                 "{wait:?} of {expected:?}"
             );
         }
         backoff.reset();
-        assert!(backoff.wait() <= first * 5 / 4);
+        assert!(backoff.next_delay() <= first * 5 / 4);
         let mut other = Backoff::new(first, longest, 8);
-        let waits = |backoff: &mut Backoff| (0..8).map(|_| backoff.wait()).collect::<Vec<_>>();
+        let waits =
+            |backoff: &mut Backoff| (0..8).map(|_| backoff.next_delay()).collect::<Vec<_>>();
         backoff.reset();
         assert_ne!(waits(&mut backoff), waits(&mut other));
     }

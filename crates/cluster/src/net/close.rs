@@ -5,10 +5,10 @@ use std::time::Duration;
 use iroh::endpoint::{ApplicationClose, ConnectionError, VarInt};
 
 /// How long closing waits for unsent data.
-pub(crate) const GOODBYE: Duration = Duration::from_millis(500);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum length of a close reason, sent or received.
-const MAX_REASON: usize = 512;
+const MAX_REASON_LEN: usize = 512;
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $code:literal, $text:literal;)*) => {
@@ -77,7 +77,7 @@ codes! {
 
 impl CloseCode {
     /// The code as a QUIC integer.
-    pub(crate) fn var_int(self) -> VarInt {
+    pub(crate) fn to_var_int(self) -> VarInt {
         VarInt::from_u32(self.number())
     }
 }
@@ -97,12 +97,12 @@ pub(crate) struct CloseReason {
 
 impl CloseReason {
     /// Extracts the peer's close code and reason from `error`. Returns `None` unless the peer's application closed the connection.
-    pub(crate) fn of(error: &ConnectionError) -> Option<Self> {
+    pub(crate) fn from_error(error: &ConnectionError) -> Option<Self> {
         match error {
             ConnectionError::ApplicationClosed(ApplicationClose { error_code, reason }) => {
                 let number = u32::try_from(error_code.into_inner()).unwrap_or(u32::MAX);
                 let code = CloseCode::from_number(number);
-                let reason = &reason[..reason.len().min(MAX_REASON)];
+                let reason = &reason[..reason.len().min(MAX_REASON_LEN)];
                 let reason = String::from_utf8_lossy(reason)
                     .chars()
                     .filter(|letter| !letter.is_control())
@@ -134,9 +134,9 @@ mod tests {
             error_code: VarInt::from_u32(66),
             reason: [&b"gone\x1b[2J"[..], &[b'x'; 1000]].concat().into(),
         });
-        let closed = CloseReason::of(&error).expect("closed by the peer");
+        let closed = CloseReason::from_error(&error).expect("closed by the peer");
         assert_eq!(closed.code, CloseCode::Removed);
-        assert!(closed.reason.starts_with("gone[2Jxx") && closed.reason.len() < MAX_REASON);
-        assert_eq!(CloseReason::of(&ConnectionError::TimedOut), None);
+        assert!(closed.reason.starts_with("gone[2Jxx") && closed.reason.len() < MAX_REASON_LEN);
+        assert_eq!(CloseReason::from_error(&ConnectionError::TimedOut), None);
     }
 }

@@ -71,7 +71,7 @@ impl Dispatcher {
         if !self.out.is_empty() {
             let frames = self.out.finish().first_mut().map(std::mem::take);
             self.out.clear();
-            if let (Some(frames), Some(out)) = (frames, peer.out(*lane)) {
+            if let (Some(frames), Some(out)) = (frames, peer.out_lane(*lane)) {
                 // Copied, because `out` reuses its memory.
                 let frames = Bytes::copy_from_slice(&frames);
                 let alive = kind == MessageType::Heartbeat;
@@ -85,14 +85,14 @@ impl Dispatcher {
         }
         match event {
             Some(Event::Busy(frame)) => {
-                let room = self.inbox.room(memory_of(&frame.payload)).await;
-                let room = room.ok_or_else(|| ConnectionRefusal::quietly(CloseCode::Stopping))?;
-                self.inbox.take(frame, room).map_err(|error| {
+                let room = self.inbox.reserve(memory_of(&frame.payload)).await;
+                let room = room.ok_or_else(|| ConnectionRefusal::uncounted(CloseCode::Stopping))?;
+                self.inbox.decode_and_queue(frame, room).map_err(|error| {
                     shared.wire.refused();
-                    refused(&error)
+                    protocol_refusal(&error)
                 })
             }
-            Some(Event::Refused(error)) => Err(refused(&error)),
+            Some(Event::Refused(error)) => Err(protocol_refusal(&error)),
             Some(Event::Closed(notice) | Event::PeerError(notice)) => {
                 tracing::info!(
                     peer = peer.id,
@@ -103,8 +103,8 @@ impl Dispatcher {
                 Ok(())
             }
             Some(Event::Pong(id)) => {
-                if let Some(out) = peer.out(*lane) {
-                    out.echoed(id);
+                if let Some(out) = peer.out_lane(*lane) {
+                    out.record_echo(id);
                 }
                 Ok(())
             }
@@ -114,7 +114,7 @@ impl Dispatcher {
     }
 }
 
-fn refused(error: &WireError) -> ConnectionRefusal {
+fn protocol_refusal(error: &WireError) -> ConnectionRefusal {
     ConnectionRefusal::new(Refusal::RaftMessage, CloseCode::Protocol, error.to_string())
 }
 
@@ -136,27 +136,29 @@ struct Room<'a> {
 
 impl LaneInbox {
     /// Returns how much of the peer's memory budget a message takes: `bytes`, capped at the whole budget.
-    fn share(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes.clamp(1, self.shared.limits.inbound(self.lane))).unwrap_or(u32::MAX)
+    fn permits_for(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes.clamp(1, self.shared.limits.max_inbound_bytes(self.lane)))
+            .unwrap_or(u32::MAX)
     }
 
     /// Reserves memory and a queue slot for a message without waiting. Returns `None` if either is unavailable.
-    fn room_now(&self, bytes: usize) -> Option<Room<'_>> {
-        let share = self.share(bytes);
-        let held = Arc::clone(self.peer.received(self.lane)).try_acquire_many_owned(share).ok()?;
+    fn try_reserve(&self, bytes: usize) -> Option<Room<'_>> {
+        let share = self.permits_for(bytes);
+        let held =
+            Arc::clone(self.peer.inbound_budget(self.lane)).try_acquire_many_owned(share).ok()?;
         Some(Room { held: Held::new(held), place: self.shared.inbound.try_reserve().ok()? })
     }
 
     /// Waits to reserve memory and a queue slot for a message. Returns `None` if the node is stopping.
-    async fn room(&self, bytes: usize) -> Option<Room<'_>> {
-        let share = self.share(bytes);
+    async fn reserve(&self, bytes: usize) -> Option<Room<'_>> {
+        let share = self.permits_for(bytes);
         let held =
-            Arc::clone(self.peer.received(self.lane)).acquire_many_owned(share).await.ok()?;
+            Arc::clone(self.peer.inbound_budget(self.lane)).acquire_many_owned(share).await.ok()?;
         Some(Room { held: Held::new(held), place: self.shared.inbound.reserve().await.ok()? })
     }
 
     /// Decodes a Raft message and queues it for the node. Fails if its sender, recipient or type does not match this connection.
-    fn take(&self, frame: Frame, room: Room<'_>) -> Result<(), WireError> {
+    fn decode_and_queue(&self, frame: Frame, room: Room<'_>) -> Result<(), WireError> {
         let peer = self.peer.id;
         let lane = self.lane;
         let me = self.shared.node.raft_id;
@@ -201,9 +203,9 @@ impl RaftSink for LaneInbox {
     /// Tries to queue `message` without waiting. Capacity is reserved before decoding, so a message that does not fit is returned
     /// unchanged.
     fn offer(&self, _: u64, message: Frame) -> Result<Option<Frame>, WireError> {
-        let room = self.room_now(memory_of(&message.payload));
+        let room = self.try_reserve(memory_of(&message.payload));
         let Some(room) = room else { return Ok(Some(message)) };
-        self.take(message, room).map(|()| None)
+        self.decode_and_queue(message, room).map(|()| None)
     }
 }
 
@@ -212,6 +214,6 @@ struct Calls(Arc<NetworkState>, Arc<Peer>);
 
 impl RpcService for Calls {
     fn call(&self, _: u64, request: RpcRequestView, ticket: Ticket) -> Option<RpcReply> {
-        rpc::answer(&self.0, &self.1, request, ticket)
+        rpc::spawn_handler(&self.0, &self.1, request, ticket)
     }
 }

@@ -39,7 +39,8 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// Creates an encoder without compression. `max_message` limits the message size until [`Self::agree`] sets the negotiated limit.
+    /// Creates an encoder without compression. `max_message` limits the message size until [`Self::apply_negotiated`] sets the negotiated
+    /// limit.
     pub(crate) fn new(max_message: u32) -> Self {
         let segments = Segments::new(QUIC_CUT);
         Self {
@@ -53,7 +54,7 @@ impl Encoder {
     }
 
     /// Applies the message size limit and features negotiated with the peer. Compression is used only if `compress` is true.
-    pub(crate) fn agree(&mut self, agreed: Agreed, compress: bool) {
+    pub(crate) fn apply_negotiated(&mut self, agreed: Agreed, compress: bool) {
         self.max_message = agreed.max_message as usize;
         let features = if compress { agreed.features } else { 0 };
         if self.features == features {
@@ -72,7 +73,7 @@ impl Encoder {
         let start = self.segments.mark();
         let before = self.long.is_some();
         let encoded = match item {
-            OutgoingMessage::Raft(message) => self.raft(&message),
+            OutgoingMessage::Raft(message) => self.encode_raft(&message),
             OutgoingMessage::Request { id, method, payload, deadline_ms } => {
                 let header = MessageHeader::new(MessageType::Request)
                     .with_request_id(id)
@@ -117,14 +118,14 @@ impl Encoder {
         more
     }
 
-    fn raft(&mut self, message: &Message) -> Result<usize, WireError> {
+    fn encode_raft(&mut self, message: &Message) -> Result<usize, WireError> {
         // Without a checksum, because QUIC has authenticated every byte.
         let header = MessageHeader::new(MessageType::RaftMessage).without_sum();
         self.stream = self.stream.wrapping_add(1);
         if self.compressor.is_some() {
             let len = encoded_len(message);
             if (COMPRESS_FROM..=self.max_message).contains(&len) {
-                return self.compressed(message, header);
+                return self.encode_compressed(message, header);
             }
         }
         let before = self.segments.mark();
@@ -133,14 +134,14 @@ impl Encoder {
         let out = &mut self.segments;
         let max_message = self.max_message;
         if let Some(long) = encode_raft_message(out, &header, message, max_message, self.stream)? {
-            return Ok(self.begin(long));
+            return Ok(self.begin_chunked(long));
         }
         Ok(self.segments.len_since(before).saturating_sub(MIN_HEADER_SIZE))
     }
 
     /// Serializes a Raft message into one contiguous buffer, compresses it and frames it. The message stays uncompressed if compression
     /// does not shrink it.
-    fn compressed(
+    fn encode_compressed(
         &mut self,
         message: &Message,
         mut header: MessageHeader,
@@ -153,10 +154,10 @@ impl Encoder {
         let payload = Payload::Shared(smaller.unwrap_or(plain));
         let len = payload.len();
         let long = encode_message(&mut self.segments, &header, payload, self.stream)?;
-        Ok(long.map_or(len, |long| self.begin(long)))
+        Ok(long.map_or(len, |long| self.begin_chunked(long)))
     }
 
-    fn begin(&mut self, long: ChunkWriter) -> usize {
+    fn begin_chunked(&mut self, long: ChunkWriter) -> usize {
         let len = long.remaining();
         self.long = Some(long);
         len
@@ -211,7 +212,7 @@ mod tests {
     fn a_message_over_the_limit_of_the_peer_is_not_encoded() {
         let mut encoder = Encoder::new(1 << 20);
         let hello = |max_message| Hello { max_message, features: 3, ..Hello::default() };
-        encoder.agree(hello(1 << 20).agree(&hello(70_000)), false);
+        encoder.apply_negotiated(hello(1 << 20).agree(&hello(70_000)), false);
         for len in [69_900, 80_000] {
             let encoded = encoder.encode(append(len));
             let too_large = matches!(encoded, Err(WireError::TooLarge { limit: 70_000, .. }));
@@ -219,7 +220,7 @@ mod tests {
             while encoder.next_chunk().expect("written") {}
         }
         // The compressed message fits the limit, but the decompressed one does not.
-        encoder.agree(hello(1 << 20).agree(&hello(70_000)), true);
+        encoder.apply_negotiated(hello(1 << 20).agree(&hello(70_000)), true);
         assert!(matches!(encoder.encode(append(80_000)), Err(WireError::TooLarge { .. })));
         let encoded = encoder.encode(append(60_000)).expect("compressed");
         assert!(encoded.len < 1000 && !encoded.streamed, "{encoded:?}");

@@ -37,12 +37,13 @@ pub(crate) fn lane_of_alpn(protocol: &[u8]) -> Option<Lane> {
 }
 
 /// The prefix of an extra ALPN name that identifies the node being dialled. That name is never negotiated.
-pub(crate) const ADDRESSEE: &[u8] = b"straightway/to/";
+pub(crate) const ADDRESSEE_ALPN_PREFIX: &[u8] = b"straightway/to/";
 
 /// Builds the extra ALPN name that identifies the node being dialled. The QUIC library tries every address that a peer has ever had, and
 /// uses the first responder. With this name, another member that now has such an address knows to ignore the handshake.
-pub(crate) fn addressee(key: PublicKey) -> Vec<u8> {
-    [ADDRESSEE, &blake3::derive_key("straightway addressee 1", key.as_bytes())[..8]].concat()
+pub(crate) fn addressee_alpn(key: PublicKey) -> Vec<u8> {
+    [ADDRESSEE_ALPN_PREFIX, &blake3::derive_key("straightway addressee 1", key.as_bytes())[..8]]
+        .concat()
 }
 
 /// The flow-control window of one stream, in bytes. With 3 MiB or more, a slow reader can exceed the QUIC library's limit of 1024 gaps per
@@ -55,11 +56,16 @@ pub(crate) const BULK_WINDOW: u32 = 16 << 20;
 
 /// The initial round-trip time estimate. With the QUIC library's default of a third of a second, a lost first packet would be retransmitted
 /// only after a second.
-const FIRST_ROUND_TRIP: Duration = Duration::from_millis(50);
+const INITIAL_RTT: Duration = Duration::from_millis(50);
 
 /// Builds the QUIC transport settings. Initially the peer may open only one unidirectional stream. The limit on bidirectional streams is
 /// raised later for transfers and joins.
-fn transport(limits: &NetLimits, side: Side, window: u32, send_window: u32) -> QuicTransportConfig {
+fn build_transport_config(
+    limits: &NetLimits,
+    side: Side,
+    window: u32,
+    send_window: u32,
+) -> QuicTransportConfig {
     let idle = IdleTimeout::try_from(limits.idle).ok();
     // Later than a lane's ping, and later on one side, because keep-alives that are due together would all be sent.
     let delay = limits.keep_alive / if side == Side::Client { 8 } else { 4 };
@@ -71,7 +77,7 @@ fn transport(limits: &NetLimits, side: Side, window: u32, send_window: u32) -> Q
         .ack_frequency_config((!sends_objects).then_some(at_once))
         .max_idle_timeout(idle)
         .keep_alive_interval(limits.keep_alive.saturating_add(delay))
-        .initial_rtt(FIRST_ROUND_TRIP)
+        .initial_rtt(INITIAL_RTT)
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(window))
         .send_window(u64::from(send_window))
@@ -100,7 +106,7 @@ impl EndpointHooks for MembersOnly {
         }
         self.refusals.count(Refusal::Stranger, format_args!("{key} is no member"));
         AfterHandshakeOutcome::Reject {
-            error_code: CloseCode::NotAMember.var_int(),
+            error_code: CloseCode::NotAMember.to_var_int(),
             reason: CloseCode::NotAMember.to_string().into_bytes(),
         }
     }
@@ -124,7 +130,7 @@ pub(crate) async fn bind(
         .secret_key(secret.clone())
         .alpns(alpns.map(<[u8]>::to_vec).collect())
         // On accepted connections this node sends the objects that peers request.
-        .transport_config(transport(limits, Side::Server, LANE_WINDOW, BULK_WINDOW))
+        .transport_config(build_transport_config(limits, Side::Server, LANE_WINDOW, BULK_WINDOW))
         .hooks(MembersOnly { members, refusals });
     bind_to(builder, address).await
 }
@@ -137,7 +143,7 @@ pub(crate) async fn bind_client(
 ) -> Result<Endpoint, ClusterError> {
     let builder = Endpoint::builder(presets::Minimal)
         .secret_key(secret.clone())
-        .transport_config(transport(limits, Side::Client, LANE_WINDOW, LANE_WINDOW));
+        .transport_config(build_transport_config(limits, Side::Client, LANE_WINDOW, LANE_WINDOW));
     bind_to(builder, address).await
 }
 
@@ -171,7 +177,7 @@ pub(crate) struct NotDialled {
 
 impl NotDialled {
     pub(crate) fn lost(error: &ConnectionError) -> Self {
-        let closed = CloseReason::of(error);
+        let closed = CloseReason::from_error(error);
         let reason = match &closed {
             Some(closed) => closed.reason.clone(),
             None => error.to_string(),
@@ -211,14 +217,14 @@ pub(crate) async fn dial(
     let address = addresses.iter().fold(EndpointAddr::new(key), |to, at| to.with_ip_addr(*at));
     let bulk = protocol == alpn(Lane::Bulk);
     let window = if bulk { BULK_WINDOW } else { LANE_WINDOW };
-    let options = ConnectOptions::new().with_transport_config(transport(
+    let options = ConnectOptions::new().with_transport_config(build_transport_config(
         limits,
         Side::Client,
         window,
         window,
     ));
     let options = options.with_additional_alpns(
-        lane_of_alpn(protocol).map(|_| addressee(key)).into_iter().collect(),
+        lane_of_alpn(protocol).map(|_| addressee_alpn(key)).into_iter().collect(),
     );
     let dialled = async {
         let connecting = endpoint
@@ -240,7 +246,11 @@ pub(crate) async fn dial(
 }
 
 /// Exports keying material from the connection's TLS session. Only the two endpoints can compute it.
-pub(crate) fn exported(connection: &Connection, label: &[u8], context: &[u8]) -> Option<[u8; 32]> {
+pub(crate) fn export_key(
+    connection: &Connection,
+    label: &[u8],
+    context: &[u8],
+) -> Option<[u8; 32]> {
     let mut key = [0; 32];
     connection.export_keying_material(&mut key, label, context).ok()?;
     Some(key)

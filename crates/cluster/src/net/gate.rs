@@ -17,7 +17,7 @@ pub struct Rate {
 const MAX_ADDRESSES: usize = 4096;
 
 /// Minimum interval between scans that evict idle addresses, because a scan costs more than rejecting a connection.
-const SWEEP: Duration = Duration::from_millis(250);
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
@@ -65,7 +65,7 @@ impl RateLimiter {
     pub(crate) fn admit(&mut self, address: IpAddr, now: Instant) -> bool {
         let address = address.to_canonical();
         if self.addresses.len() >= MAX_ADDRESSES && !self.addresses.contains_key(&address) {
-            if self.swept.is_some_and(|at| now.saturating_duration_since(at) < SWEEP) {
+            if self.swept.is_some_and(|at| now.saturating_duration_since(at) < MIN_SWEEP_INTERVAL) {
                 return false;
             }
             self.swept = Some(now);

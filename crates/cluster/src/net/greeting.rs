@@ -41,7 +41,7 @@ impl ClusterSecret {
     }
 
     /// Derives a join ticket's secret from the cluster secret, so that any node with the cluster secret can build its own ticket.
-    pub(crate) fn ticket(&self) -> TicketSecret {
+    pub(crate) fn ticket_secret(&self) -> TicketSecret {
         TicketSecret(blake3::derive_key("straightway cluster secret 1: ticket", &self.0))
     }
 }
@@ -195,7 +195,7 @@ mod tests {
         let opening = [&PROTOCOL[..], &[7; 32]].concat();
         let mut recorded = Vec::new();
         greet(join(&opening[..], &mut recorded), &secret, &1).await.unwrap_err();
-        for hidden in [[b'a'; 32], secret.0, secret.ticket().0] {
+        for hidden in [[b'a'; 32], secret.0, secret.ticket_secret().0] {
             assert!(!recorded.windows(32).any(|sent| sent == hidden));
         }
         assert_eq!(answer(join(&recorded[..], sink()), &secret, &2, true).await.unwrap(), STRANGER);

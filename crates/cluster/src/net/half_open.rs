@@ -40,7 +40,7 @@ impl HalfOpen {
     }
 
     /// Reserves a handshake slot for `address`. Returns `None` if a limit is reached.
-    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<HandshakePermit> {
+    pub(crate) fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<HandshakePermit> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock();
         if counts.all >= self.all {
@@ -77,7 +77,7 @@ mod tests {
     fn an_address_that_uses_half_of_its_share_is_busy_and_no_other() {
         let address = |last| IpAddr::from([10, 0, 0, last]);
         let half_open = HalfOpen::new(100, 4);
-        let held: Vec<_> = (0..3).map_while(|_| half_open.enter(address(1))).collect();
+        let held: Vec<_> = (0..3).map_while(|_| half_open.try_acquire(address(1))).collect();
         assert_eq!(held.len(), 3);
         assert!(half_open.is_busy(address(1)) && !half_open.is_busy(address(2)));
     }
@@ -86,15 +86,15 @@ mod tests {
     fn one_address_cannot_take_all_slots_and_finished_handshakes_free_theirs() {
         let address = |last| IpAddr::from([10, 0, 0, last]);
         let half_open = HalfOpen::new(3, 2);
-        let first = half_open.enter(address(1)).expect("room");
+        let first = half_open.try_acquire(address(1)).expect("room");
         assert!(!half_open.is_busy(address(1)));
-        let second = half_open.enter(address(1)).expect("room");
+        let second = half_open.try_acquire(address(1)).expect("room");
         assert!(half_open.is_busy(address(1)) && half_open.is_busy(address(2)));
-        assert!(half_open.enter(address(1)).is_none(), "two each");
-        let third = half_open.enter(address(2)).expect("room for others");
-        assert!(half_open.enter(address(3)).is_none(), "three in all");
+        assert!(half_open.try_acquire(address(1)).is_none(), "two each");
+        let third = half_open.try_acquire(address(2)).expect("room for others");
+        assert!(half_open.try_acquire(address(3)).is_none(), "three in all");
         drop((first, second));
-        assert!(half_open.enter(address(3)).is_some());
+        assert!(half_open.try_acquire(address(3)).is_some());
         drop(third);
         assert!(half_open.counts.lock().per_address.is_empty(), "nothing is kept of what is over");
     }

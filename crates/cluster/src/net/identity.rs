@@ -61,7 +61,7 @@ struct Stored {
 }
 
 impl Stored {
-    fn of(record: &NodeRecord) -> Self {
+    fn from_record(record: &NodeRecord) -> Self {
         Self {
             cluster: record.cluster.map(|id| id.to_string()),
             raft_id: record.raft_id,
@@ -163,7 +163,7 @@ impl Identity {
         let mut changed = self.record.clone();
         change(&mut changed);
         let path = self.folder.join(RECORD_FILE);
-        let mut text = serde_json::to_vec_pretty(&Stored::of(&changed))
+        let mut text = serde_json::to_vec_pretty(&Stored::from_record(&changed))
             .map_err(io::Error::from)
             .map_err(ClusterError::file("write", &path))?;
         text.push(b'\n');
@@ -215,7 +215,7 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
     };
     let read = |error| ClusterError::file("read", path)(error);
     let mode = file.metadata().map_err(read)?.permissions().mode() & 0o777;
-    if is_by_fs_group(path, mode) {
+    if has_fs_group_mode(path, mode) {
         // This fails if pods run as changing users. The group is then how the node reads its key.
         let _ = file.set_permissions(fs::Permissions::from_mode(0o600));
     } else if mode & 0o077 != 0 {
@@ -242,7 +242,7 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
 
 /// Whether the file's permissions look like the result of Kubernetes' `fsGroup` setting: mode `0o660`, in a group-writable setgid
 /// directory.
-fn is_by_fs_group(path: &Path, mode: u32) -> bool {
+fn has_fs_group_mode(path: &Path, mode: u32) -> bool {
     let folder = path.parent().and_then(|folder| folder.metadata().ok());
     mode == 0o660 && folder.is_some_and(|folder| folder.permissions().mode() & 0o2070 == 0o2070)
 }

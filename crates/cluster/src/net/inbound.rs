@@ -24,10 +24,10 @@ use super::refused::ConnectionRefusal;
 use super::state::NetworkState;
 
 /// Maximum number of chunks that are read from a QUIC stream in one call.
-const PIECES: usize = 64;
+const MAX_CHUNKS_PER_READ: usize = 64;
 /// The minimum amount of memory that a slice of a received packet is assumed to keep alive, because QUIC receives several packets into one
 /// buffer.
-const SLICED_FROM: usize = 64 << 10;
+const MIN_RETAINED_BYTES: usize = 64 << 10;
 
 /// Validates a member's inbound connection, then handles its messages or transfers until it closes.
 pub(crate) async fn serve(
@@ -38,7 +38,9 @@ pub(crate) async fn serve(
 ) {
     let key = node_key(connection.remote_id());
     let greeted =
-        match tokio::time::timeout(shared.limits.hello, greet(&shared, lane, &connection)).await {
+        match tokio::time::timeout(shared.limits.hello, accept_hello(&shared, lane, &connection))
+            .await
+        {
             Ok(greeted) => greeted,
             Err(_) => Err(ConnectionRefusal::new(
                 Refusal::Hello,
@@ -66,7 +68,7 @@ pub(crate) async fn serve(
         // While the node is busy, the future above waits and would not notice the end of the connection.
         _ = connection.closed() => Ok(()),
     };
-    peer.let_go(lane, &connection);
+    peer.unregister_inbound(lane, &connection);
     if let Err(refused) = served {
         refused.close(&shared.refusals, &connection, &format_args!("member {}", peer.id));
     }
@@ -74,14 +76,15 @@ pub(crate) async fn serve(
 
 /// Reads and validates the `Hello` frame that begins a connection, and registers the connection. Returns the peer, the message reader and
 /// the negotiated feature bits.
-async fn greet(
+async fn accept_hello(
     shared: &NetworkState,
     lane: Lane,
     connection: &Connection,
 ) -> Result<(Arc<Peer>, Reader, u64), ConnectionRefusal> {
     let stream = connection.accept_uni().await;
-    let stream = stream.map_err(|_| ConnectionRefusal::quietly(CloseCode::Done))?;
-    let mut reader = Reader::new(stream, Limits::for_messages(shared.limits.message(lane)));
+    let stream = stream.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Done))?;
+    let mut reader =
+        Reader::new(stream, Limits::for_messages(shared.limits.max_message_bytes(lane)));
     let no_hello = |text: String| ConnectionRefusal::new(Refusal::Hello, CloseCode::NoHello, text);
     let frame = match reader.messages.next().await? {
         Some(frame) if frame.header.msg_type == MessageType::Hello => frame,
@@ -93,15 +96,15 @@ async fn greet(
     let hello = Hello::decode(&frame.payload).map_err(|error| no_hello(error.to_string()))?;
     // It may have been removed since the handshake.
     let Some(member) = shared.members.by_key(node_key(connection.remote_id())) else {
-        return Err(ConnectionRefusal::quietly(CloseCode::NotAMember));
+        return Err(ConnectionRefusal::uncounted(CloseCode::NotAMember));
     };
     check_hello(&shared.node, &member, &hello)
         .map_err(|code| ConnectionRefusal::new(Refusal::Hello, code, code.to_string()))?;
     // Every member has a peer, unless this node is closing its network.
     let Some(peer) = shared.peer(member.id) else {
-        return Err(ConnectionRefusal::quietly(CloseCode::Stopping));
+        return Err(ConnectionRefusal::uncounted(CloseCode::Stopping));
     };
-    peer.take_in(lane, &hello, connection)
+    peer.register_inbound(lane, &hello, connection)
         .map_err(|code| ConnectionRefusal::new(Refusal::Hello, code, code.to_string()))?;
     Ok((peer, reader, shared.hello(lane).agree(&hello).features))
 }
@@ -127,14 +130,14 @@ async fn serve_bulk(
     connection: &Connection,
 ) -> Result<(), ConnectionRefusal> {
     connection.set_receive_window(VarInt::from_u32(BULK_WINDOW));
-    let streams = u32::try_from(shared.limits.streams()).unwrap_or(u32::MAX);
+    let streams = u32::try_from(shared.limits.max_streams()).unwrap_or(u32::MAX);
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(streams));
     loop {
         let streams = connection.accept_bi().await;
-        let (send, receive) = streams.map_err(|_| ConnectionRefusal::quietly(CloseCode::Done))?;
+        let (send, receive) = streams.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Done))?;
         // One connection has no more streams than permits, but transfers of an older connection may still be under way.
         let permit = Arc::clone(&peer.served).acquire_owned().await;
-        let permit = permit.map_err(|_| ConnectionRefusal::quietly(CloseCode::Stopping))?;
+        let permit = permit.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Stopping))?;
         let handler = Arc::clone(&shared.handlers.bulk);
         let peer = peer.id;
         shared.spawn(async move {
@@ -178,7 +181,7 @@ struct Reader {
 
 impl Reader {
     fn new(stream: RecvStream, limits: Limits) -> Self {
-        let pieces = Pieces { stream, read: vec![Bytes::new(); PIECES], ready: 0..0 };
+        let pieces = Pieces { stream, read: vec![Bytes::new(); MAX_CHUNKS_PER_READ], ready: 0..0 };
         // Without an idle limit of its own, because QUIC ends silent connections.
         let config = IoConfig { limits, idle: None, ..IoConfig::default() };
         let messages = MessageReader::of(pieces, config);
@@ -203,14 +206,14 @@ impl Reader {
             let sliced = parser.was_sliced();
             let gathered = parsed.gathered_bytes.saturating_sub(self.counted.gathered_bytes);
             if frame.header.msg_type != MessageType::Heartbeat {
-                NetworkState::received(peer, lane, bytes, gathered);
+                NetworkState::count_received(peer, lane, bytes, gathered);
             }
             shared.wire.parsed(&self.counted, &parsed);
             self.counted = parsed;
             let compressed = frame.header.compressed.is_some();
             let frame = decompressor.open(frame, &self.limits)?;
             let len = frame.payload.len();
-            let kept = if sliced && !compressed { len.max(SLICED_FROM) } else { len };
+            let kept = if sliced && !compressed { len.max(MIN_RETAINED_BYTES) } else { len };
             dispatcher.dispatch(frame, kept).await?;
             // Includes the time that the node was busy, because the peer waits for it.
             shared.wire.processed(since.elapsed());

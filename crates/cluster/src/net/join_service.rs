@@ -12,11 +12,11 @@ use crate::net::ticket::{JoinRole, TicketId};
 use crate::store::BoxFuture;
 
 /// Maximum length of each string in a join request.
-pub(super) const MAX_TEXT: usize = 256;
+pub(super) const MAX_TEXT_BYTES: usize = 256;
 /// Maximum number of addresses in a join request.
 pub(super) const MAX_ADDRESSES: usize = 16;
 /// The timeout for the cluster to commit a join.
-pub(super) const AGREEING: Duration = Duration::from_secs(10);
+pub(super) const JOIN_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node that wants to join, as it describes itself.
 #[derive(Debug, Clone, PartialEq, Eq)]

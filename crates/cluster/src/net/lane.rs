@@ -51,7 +51,7 @@ impl LaneStats {
 }
 
 /// The timeout after which an unanswered ping counts as lost.
-const LOST_ECHO: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct LaneCounters {
@@ -160,17 +160,17 @@ impl OutLane {
 
     /// Marks the peer as reported unreachable. Returns `true` only for the first call since the queue was last sent in full, so that each
     /// outage is reported once.
-    pub(crate) fn tell_once(&self) -> bool {
+    pub(crate) fn mark_outage_reported(&self) -> bool {
         !self.reported_unreachable.swap(true, Ordering::Relaxed)
     }
 
     /// Records the peer's refusal code. Returns `true` if it differs from the last reported code and so should be reported.
-    pub(crate) fn tell_refusal(&self, code: CloseCode) -> bool {
+    pub(crate) fn record_refusal(&self, code: CloseCode) -> bool {
         self.refused.lock().replace(code) != Some(code)
     }
 
     /// Clears the recorded rejection, because the peer has now accepted a connection.
-    pub(crate) fn accepted(&self) {
+    pub(crate) fn clear_refusal(&self) {
         *self.refused.lock() = None;
     }
 
@@ -221,9 +221,9 @@ impl OutLane {
     }
 
     /// Records that a ping is being sent. Returns `false` if the previous ping is still awaiting its echo.
-    pub(crate) fn pinged(&self, id: RequestId) -> bool {
+    pub(crate) fn try_start_ping(&self, id: RequestId) -> bool {
         let mut pinged = self.pinged.lock();
-        if pinged.is_some_and(|(_, since)| since.elapsed() < LOST_ECHO) {
+        if pinged.is_some_and(|(_, since)| since.elapsed() < PING_TIMEOUT) {
             return false;
         }
         *pinged = Some((id, Instant::now()));
@@ -231,21 +231,21 @@ impl OutLane {
     }
 
     /// Records the round-trip time if `id` matches the outstanding ping.
-    pub(crate) fn echoed(&self, id: RequestId) {
+    pub(crate) fn record_echo(&self, id: RequestId) {
         let mut pinged = self.pinged.lock();
         if let Some((_, since)) = pinged.take_if(|(waits, _)| *waits == id) {
             *self.round_trip.lock() = Some(since.elapsed());
         }
     }
 
-    pub(crate) fn opened(&self, connection: &Connection) {
+    pub(crate) fn mark_connected(&self, connection: &Connection) {
         *self.connection.lock() = Some(connection.clone());
         self.waiting.lock().open = true;
         add(&self.counters.connections, 1);
     }
 
     /// Marks the connection as down. Queued messages are dropped, and so are new messages until it reconnects.
-    pub(crate) fn closed(&self) {
+    pub(crate) fn mark_disconnected(&self) {
         *self.connection.lock() = None;
         // The next connection has a round-trip time of its own.
         *self.pinged.lock() = None;
@@ -259,15 +259,15 @@ impl OutLane {
     }
 
     /// Clears the "reported unreachable" flag if the queue is empty, so that the next outage is reported.
-    pub(crate) fn caught_up(&self) {
+    pub(crate) fn clear_outage_if_drained(&self) {
         if self.waiting.lock().queue.messages() == 0 {
             self.reported_unreachable.store(false, Ordering::Relaxed);
         }
     }
 
     /// Takes messages that may be sent between the chunks of a long message.
-    pub(crate) fn drain_passing(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
-        self.waiting.lock().queue.drain_passing(batch, bytes);
+    pub(crate) fn drain_overtaking(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
+        self.waiting.lock().queue.drain_overtaking(batch, bytes);
     }
 
     pub(crate) fn drain_into(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
@@ -282,14 +282,14 @@ mod tests {
     #[test]
     fn only_one_ping_is_outstanding() {
         let out = OutLane::new(Lane::Control, QueueLimits { messages: 2, bytes: 1 << 20 });
-        assert!(out.pinged([1; 16]) && !out.pinged([2; 16]));
-        out.echoed([2; 16]);
+        assert!(out.try_start_ping([1; 16]) && !out.try_start_ping([2; 16]));
+        out.record_echo([2; 16]);
         assert_eq!(out.stats().round_trip, None, "no ping had this number");
-        out.echoed([1; 16]);
+        out.record_echo([1; 16]);
         assert!(out.stats().round_trip.is_some());
-        assert!(out.pinged([2; 16]));
-        out.closed();
-        out.echoed([2; 16]);
+        assert!(out.try_start_ping([2; 16]));
+        out.mark_disconnected();
+        out.record_echo([2; 16]);
         let stats = out.stats();
         assert_eq!((stats.round_trip, stats.rtt_us()), (None, 0), "it was of that connection");
         let took = Some(Duration::from_micros(1500));
@@ -302,8 +302,8 @@ mod tests {
         let message = || OutgoingMessage::Raft(Box::default());
         assert!(out.put(message()) && out.put(message()), "before the first connection they wait");
         assert!(!out.put(message()), "full");
-        assert!(out.tell_once() && !out.tell_once());
-        out.closed();
+        assert!(out.mark_outage_reported() && !out.mark_outage_reported());
+        out.mark_disconnected();
         assert!(!out.put(message()), "down");
         let stats = out.stats();
         assert_eq!((stats.queued, stats.dropped, stats.connected), (0, 4, false));

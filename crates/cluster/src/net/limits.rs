@@ -11,12 +11,12 @@ use crate::consensus::MAX_APPEND_BYTES;
 use crate::error::ClusterError;
 
 /// Number of maximum-size messages that a peer may have in flight on its control connection.
-const CONTROL_AT_ONCE: usize = 16;
+const MAX_CONTROL_IN_FLIGHT: usize = 16;
 
 /// The lowest allowed message size limit for the append connection. It is twice the size of one batch of entries, to allow for per-entry
 /// overhead. With a lower limit, the batch that a lagging follower needs would always be dropped.
-const LEAST_APPEND: u64 = 2 * MAX_APPEND_BYTES;
-const _: () = assert!(COMMAND as u64 + (64 << 10) <= LEAST_APPEND);
+const MIN_APPEND_LIMIT_BYTES: u64 = 2 * MAX_APPEND_BYTES;
+const _: () = assert!(COMMAND as u64 + (64 << 10) <= MIN_APPEND_LIMIT_BYTES);
 
 /// Size limits, queue capacities and timeouts of the cluster network. The defaults suit members at a single site.
 #[derive(Debug, Clone, PartialEq)]
@@ -101,7 +101,7 @@ impl NetLimits {
     pub(crate) fn check(&self) -> Result<(), ClusterError> {
         for (lane, message, least) in [
             ("control", self.control_message, LARGE_MESSAGE_THRESHOLD as u64),
-            ("append", self.append_message, LEAST_APPEND),
+            ("append", self.append_message, MIN_APPEND_LIMIT_BYTES),
         ] {
             if u64::from(message) < least {
                 let what = format!(
@@ -114,17 +114,17 @@ impl NetLimits {
     }
 
     /// Maximum total size in bytes of one peer's unprocessed messages on `lane`.
-    pub(crate) fn inbound(&self, lane: Lane) -> usize {
+    pub(crate) fn max_inbound_bytes(&self, lane: Lane) -> usize {
         match lane {
             Lane::Control => {
-                self.inbound_bytes.min(CONTROL_AT_ONCE * self.control_message as usize)
+                self.inbound_bytes.min(MAX_CONTROL_IN_FLIGHT * self.control_message as usize)
             }
             Lane::Append | Lane::Bulk => self.inbound_bytes,
         }
     }
 
     /// Maximum number of concurrent transfers of all kinds, per peer and direction.
-    pub(crate) fn streams(&self) -> usize {
+    pub(crate) fn max_streams(&self) -> usize {
         self.transfers.saturating_mul(2).saturating_add(1)
     }
 
@@ -138,7 +138,7 @@ impl NetLimits {
     }
 
     /// Largest message on `lane`.
-    pub(crate) fn message(&self, lane: Lane) -> u32 {
+    pub(crate) fn max_message_bytes(&self, lane: Lane) -> u32 {
         match lane {
             Lane::Append => self.append_message,
             Lane::Control | Lane::Bulk => self.control_message,

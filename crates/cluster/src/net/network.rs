@@ -13,9 +13,9 @@ use straightway_wire::{RequestIds, WireSnapshot};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::accept;
-use super::close::{CloseCode, GOODBYE};
+use super::close::{CLOSE_TIMEOUT, CloseCode};
 use super::config::{LocalNode, NetConfig};
-use super::endpoint::{self, exported, node_key};
+use super::endpoint::{self, export_key, node_key};
 use super::handlers::Handlers;
 use super::members::{MemberAddress, MemberTable};
 use super::peer::{Peer, PeerStats, TransferSort};
@@ -31,7 +31,7 @@ use crate::ids::{NodeKey, RaftId};
 const MESH_LABEL: &[u8] = b"straightway mesh 1";
 
 /// The timeout for acquiring a transfer permit.
-const TURN: Duration = Duration::from_secs(10);
+const TRANSFER_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Counters of the network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Network {
         let shared = Arc::new(shared);
         let network = Self { _open: Arc::new(Open(Arc::clone(&shared))), shared, append_lanes };
         let shared = &network.shared;
-        shared.spawn(Arc::clone(shared).tell_news());
+        shared.spawn(Arc::clone(shared).deliver_peer_events());
         // Before connections are accepted, so that no early member is refused as a stranger.
         network.set_members(members);
         shared.spawn(accept::accept(Arc::clone(shared)));
@@ -147,7 +147,7 @@ impl Network {
     pub fn refuse(&self, peer: RaftId, lane: Lane, what: &dyn fmt::Display) {
         self.shared.refusals.count(Refusal::RaftMessage, format_args!("member {peer}: {what}"));
         if let Some(peer) = self.shared.peer(peer) {
-            peer.hang_up(lane, CloseCode::Protocol, &what.to_string());
+            peer.close_inbound(lane, CloseCode::Protocol, &what.to_string());
         }
     }
 
@@ -172,7 +172,7 @@ impl Network {
             });
             for member in members.iter().filter(|member| member.id != shared.node.raft_id) {
                 if let Some(peer) = peers.get(&member.id) {
-                    peer.move_to(&member.addresses);
+                    peer.set_addresses(&member.addresses);
                 } else {
                     let peer = Arc::new(Peer::new(member, &shared.limits));
                     peers.insert(member.id, Arc::clone(&peer));
@@ -210,7 +210,7 @@ impl Network {
     pub fn hint(&self, key: &NodeKey, addresses: &[SocketAddr]) {
         let member = self.shared.members.by_key(*key);
         if let Some(peer) = member.and_then(|member| self.shared.peer(member.id)) {
-            peer.hint(addresses, self.shared.limits.redial_most, Instant::now());
+            peer.hint_addresses(addresses, self.shared.limits.redial_most, Instant::now());
         }
     }
 
@@ -237,12 +237,12 @@ impl Network {
             peer.inbound_control()
         }?;
         if key.is_none() {
-            *key = exported(&connection, MESH_LABEL, &node.cluster.0);
+            *key = export_key(&connection, MESH_LABEL, &node.cluster.0);
         }
         *key
     }
 
-    /// Pings or disconnects silent peers. Call it every [`super::silence::CHECK_PERIOD`].
+    /// Pings or disconnects silent peers. Call it every [`super::silence::CHECK_INTERVAL`].
     pub(crate) fn check_silence(&self, answers_mesh: impl Fn(RaftId) -> bool) {
         for peer in self.shared.peers.read().values() {
             peer.check_silence(answers_mesh(peer.id));
@@ -283,7 +283,11 @@ impl Network {
     ) -> Result<OwnedSemaphorePermit, ClusterError> {
         let unreachable = || ClusterError::Unreachable { peer, reason: "it is no member".into() };
         let known = self.shared.peer(peer).ok_or_else(unreachable)?;
-        let permit = tokio::time::timeout(TURN, known.transfers(sort).acquire_owned()).await;
+        let permit = tokio::time::timeout(
+            TRANSFER_PERMIT_TIMEOUT,
+            known.transfer_permits(sort).acquire_owned(),
+        )
+        .await;
         let permit = permit.map_err(|_| ClusterError::Busy { what: "a member's transfers" })?;
         permit.map_err(|_| unreachable())
     }
@@ -310,7 +314,7 @@ impl Network {
             peer.close(CloseCode::Stopping);
         }
         // The reasons are sent first. The rest of the wait is for peers that do not answer.
-        let _ = tokio::time::timeout(GOODBYE, self.shared.endpoint.close()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.shared.endpoint.close()).await;
         if let Some(mut tasks) = self.shared.take_tasks() {
             tasks.shutdown().await;
         }

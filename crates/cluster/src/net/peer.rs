@@ -19,7 +19,7 @@ use super::silence::{SignsOfLife, SilenceAction, SilenceDetector};
 use crate::ids::{NodeKey, RaftId};
 
 /// Maximum number of discovered addresses that are used per peer.
-const MAX_HINTED: usize = 8;
+const MAX_HINTED_ADDRESSES: usize = 8;
 
 /// The purpose of a transfer. Each kind has a separate concurrency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,10 +116,11 @@ impl Peer {
             bulk: tokio::sync::Mutex::new(()),
             bulk_connection: Mutex::new(None),
             inbound: Mutex::new(Inbound::default()),
-            received: [Lane::Control, Lane::Append].map(|lane| permits(limits.inbound(lane))),
+            received: [Lane::Control, Lane::Append]
+                .map(|lane| permits(limits.max_inbound_bytes(lane))),
             answering: permits(limits.calls_answered),
             transfers: [permits(limits.transfers), permits(limits.transfers), permits(1)],
-            served: permits(limits.streams()),
+            served: permits(limits.max_streams()),
             calls: Pending::new(limits.calls_pending),
             exported: Mutex::default(),
             silence: Mutex::default(),
@@ -129,12 +130,12 @@ impl Peer {
 
     /// Returns the semaphore that limits the peer's unprocessed bytes on `lane`. Each lane has a separate limit, so that deferred log
     /// entries cannot block votes and heartbeats.
-    pub(crate) fn received(&self, lane: Lane) -> &Arc<Semaphore> {
+    pub(crate) fn inbound_budget(&self, lane: Lane) -> &Arc<Semaphore> {
         &self.received[usize::from(lane != Lane::Control)]
     }
 
     /// Returns the semaphore that limits the concurrent transfers of kind `sort` that this node starts.
-    pub(crate) fn transfers(&self, sort: TransferSort) -> Arc<Semaphore> {
+    pub(crate) fn transfer_permits(&self, sort: TransferSort) -> Arc<Semaphore> {
         Arc::clone(&self.transfers[sort as usize])
     }
 
@@ -147,10 +148,10 @@ impl Peer {
 
     /// Records unverified addresses from discovery, and redials any connection that is down. Redials happen at most once per `pause`, so
     /// that forged addresses cannot cause unlimited traffic.
-    pub(crate) fn hint(&self, addresses: &[SocketAddr], pause: Duration, now: Instant) {
+    pub(crate) fn hint_addresses(&self, addresses: &[SocketAddr], pause: Duration, now: Instant) {
         {
             let mut known = self.addresses.write();
-            known.hinted = addresses[..addresses.len().min(MAX_HINTED)].to_vec();
+            known.hinted = addresses[..addresses.len().min(MAX_HINTED_ADDRESSES)].to_vec();
             if known.followed.is_some_and(|at| now.saturating_duration_since(at) < pause) {
                 return;
             }
@@ -164,7 +165,7 @@ impl Peer {
     }
 
     /// Replaces the peer's addresses, and reconnects immediately if they have changed.
-    pub(crate) fn move_to(&self, addresses: &[SocketAddr]) {
+    pub(crate) fn set_addresses(&self, addresses: &[SocketAddr]) {
         {
             let known = &mut self.addresses.write().known;
             if *known == addresses {
@@ -175,7 +176,7 @@ impl Peer {
         self.redial();
     }
 
-    pub(crate) fn out(&self, lane: Lane) -> Option<&OutLane> {
+    pub(crate) fn out_lane(&self, lane: Lane) -> Option<&OutLane> {
         match lane {
             Lane::Control => Some(&self.control),
             Lane::Append => Some(&self.append),
@@ -205,7 +206,7 @@ impl Peer {
 
     /// Negotiates the features and limits for `lane` from this node's `hello` and the peer's. Returns `None` until the peer's hello has
     /// arrived.
-    pub(crate) fn agreed(&self, lane: Lane, hello: &Hello) -> Option<Agreed> {
+    pub(crate) fn negotiate(&self, lane: Lane, hello: &Hello) -> Option<Agreed> {
         self.inbound.lock().hellos[lane as usize].map(|theirs| hello.agree(&theirs))
     }
 
@@ -220,7 +221,7 @@ impl Peer {
 
     /// Registers an inbound connection from the peer. Closes the previous connection on the same lane, and all connections from before the
     /// peer's last restart. Fails if the new connection itself predates that restart.
-    pub(crate) fn take_in(
+    pub(crate) fn register_inbound(
         &self,
         lane: Lane,
         hello: &Hello,
@@ -235,15 +236,15 @@ impl Peer {
             let restarted = inbound.boot != 0 && boot > inbound.boot;
             if boot > inbound.boot {
                 inbound.boot = boot;
-                inbound.connections.iter_mut().for_each(|old| supersede(old.take()));
+                inbound.connections.iter_mut().for_each(|old| close_superseded(old.take()));
                 inbound.hellos = [None; 3];
             }
             let earlier = inbound.connections[lane as usize].replace(connection.clone());
-            if let Some(out) = self.out(lane).filter(|_| earlier.is_some()) {
+            if let Some(out) = self.out_lane(lane).filter(|_| earlier.is_some()) {
                 // The peer has given up that connection unnoticed, and perhaps the one of the other direction too.
                 out.doubted.notify_one();
             }
-            supersede(earlier);
+            close_superseded(earlier);
             inbound.hellos[lane as usize] = Some(*hello);
             restarted
         };
@@ -263,7 +264,7 @@ impl Peer {
     }
 
     /// Forgets a connection that has ended.
-    pub(crate) fn let_go(&self, lane: Lane, connection: &Connection) {
+    pub(crate) fn unregister_inbound(&self, lane: Lane, connection: &Connection) {
         let mut inbound = self.inbound.lock();
         let place = &mut inbound.connections[lane as usize];
         if place.as_ref().is_some_and(|held| held.stable_id() == connection.stable_id()) {
@@ -274,17 +275,17 @@ impl Peer {
     }
 
     /// Closes the peer's inbound connection for `lane`, if any.
-    pub(crate) fn hang_up(&self, lane: Lane, code: CloseCode, reason: &str) {
+    pub(crate) fn close_inbound(&self, lane: Lane, code: CloseCode, reason: &str) {
         let connection = self.inbound.lock().connections[lane as usize].take();
         if let Some(connection) = connection {
-            connection.close(code.var_int(), reason.as_bytes());
+            connection.close(code.to_var_int(), reason.as_bytes());
         }
     }
 
     fn redial(&self) {
         self.control.redial();
         self.append.redial();
-        supersede(self.bulk_connection.lock().take());
+        close_superseded(self.bulk_connection.lock().take());
     }
 
     /// The control connection that the peer dialled.
@@ -327,7 +328,7 @@ impl Peer {
     fn disconnect(&self, code: CloseCode, reason: &str) {
         let close = |connection: Option<Connection>| {
             if let Some(connection) = connection {
-                connection.close(code.var_int(), reason.as_bytes());
+                connection.close(code.to_var_int(), reason.as_bytes());
             }
         };
         close(self.control.connection());
@@ -356,10 +357,10 @@ impl Peer {
     }
 }
 
-fn supersede(connection: Option<Connection>) {
+fn close_superseded(connection: Option<Connection>) {
     if let Some(connection) = connection {
         let code = CloseCode::Superseded;
-        connection.close(code.var_int(), code.to_string().as_bytes());
+        connection.close(code.to_var_int(), code.to_string().as_bytes());
     }
 }
 
@@ -380,7 +381,7 @@ mod tests {
         peer.append.put(OutgoingMessage::Echo(bytes::Bytes::new()));
         assert!(needed.as_mut().poll(&mut context).is_pending());
         // Even a message that is dropped counts, because Raft repeats it.
-        peer.append.closed();
+        peer.append.mark_disconnected();
         peer.append.put(OutgoingMessage::Raft(Box::default()));
         assert!(needed.as_mut().poll(&mut context).is_ready());
     }
@@ -401,16 +402,16 @@ mod tests {
         };
         let start = Instant::now();
         let pause = Duration::from_secs(1);
-        peer.hint(&[address(2), address(1)], pause, start);
+        peer.hint_addresses(&[address(2), address(1)], pause, start);
         assert_eq!(peer.addresses(), [address(1), address(2)]);
         assert!(woken(&peer));
         // The next hint is kept, but does not cause a dial.
-        peer.hint(&(3..40).map(address).collect::<Vec<_>>(), pause, start + pause / 2);
-        assert_eq!(peer.addresses().len(), 1 + MAX_HINTED);
+        peer.hint_addresses(&(3..40).map(address).collect::<Vec<_>>(), pause, start + pause / 2);
+        assert_eq!(peer.addresses().len(), 1 + MAX_HINTED_ADDRESSES);
         assert!(!woken(&peer));
-        peer.hint(&[address(9)], pause, start + pause);
+        peer.hint_addresses(&[address(9)], pause, start + pause);
         assert!(woken(&peer));
-        peer.move_to(&[address(9)]);
+        peer.set_addresses(&[address(9)]);
         assert_eq!(peer.addresses(), [address(9)]);
     }
 }

@@ -14,16 +14,16 @@ use super::endpoint::{self, NotDialled};
 use super::lane::{OutLane, add};
 use super::peer::Peer;
 use super::queue::OutgoingMessage;
-use super::silence::until_ping;
+use super::silence::next_ping_delay;
 use super::state::NetworkState;
 use crate::timer::steady_time;
 
 /// The reconnect backoff is reset after a connection has lasted this long.
-const GOOD: Duration = Duration::from_secs(1);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(1);
 
 /// Number of consecutive unanswered connection attempts after which the peer's inbound control connection is closed. While any connection
 /// to a peer exists, the QUIC library keeps using its last address, so it would not find a peer that has restarted elsewhere.
-const UNANSWERED: u32 = 3;
+const MAX_UNANSWERED_DIALS: u32 = 3;
 
 /// Why there is no connection.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl From<WriteError> for Lost {
 
 /// Maintains the outbound connection for `lane` and sends its queued messages, until the node stops or the peer is removed.
 pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) {
-    let Some(out) = peer.out(lane) else { return };
+    let Some(out) = peer.out_lane(lane) else { return };
     let limits = &shared.limits;
     let seed = shared.node.raft_id.rotate_left(32) ^ peer.id ^ (shared.node.boot << 16);
     let mut backoff = Backoff::new(limits.redial_first, limits.redial_most, seed);
@@ -78,22 +78,22 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
             Ok((connection, stream)) => {
                 unanswered = 0;
                 let since = Instant::now();
-                out.opened(&connection);
+                out.mark_connected(&connection);
                 *peer.exported.lock() = None;
                 // The peer has just answered, so earlier requests to redial are done.
                 redial.mark_unchanged();
-                shared.connected(&peer, lane);
+                shared.report_connected(&peer, lane);
                 let lost = tokio::select! {
                     _ = stop.wait_for(|stop| *stop) => {
-                        connection.close(CloseCode::Stopping.var_int(), CloseCode::Stopping.to_string().as_bytes());
+                        connection.close(CloseCode::Stopping.to_var_int(), CloseCode::Stopping.to_string().as_bytes());
                         break;
                     }
                     lost = pump(&shared, &peer, out, &connection, stream, &mut redial) => lost,
                 };
-                connection.close(CloseCode::Superseded.var_int(), b"");
-                if since.elapsed() >= GOOD {
+                connection.close(CloseCode::Superseded.to_var_int(), b"");
+                if since.elapsed() >= BACKOFF_RESET_AFTER {
                     backoff.reset();
-                    out.accepted();
+                    out.clear_refusal();
                 }
                 lost
             }
@@ -101,21 +101,27 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                 let answered =
                     matches!(&lost, Lost::NotDialled(NotDialled { closed: Some(_), .. }));
                 unanswered = if answered { 0 } else { unanswered.saturating_add(1) };
-                if lane == Lane::Control && unanswered > 0 && unanswered.is_multiple_of(UNANSWERED)
+                if lane == Lane::Control
+                    && unanswered > 0
+                    && unanswered.is_multiple_of(MAX_UNANSWERED_DIALS)
                 {
-                    peer.hang_up(lane, CloseCode::Superseded, "it is not reached the other way");
+                    peer.close_inbound(
+                        lane,
+                        CloseCode::Superseded,
+                        "it is not reached the other way",
+                    );
                 }
                 lost
             }
         };
-        out.closed();
+        out.mark_disconnected();
         match lost {
             Lost::Restarted => {
                 backoff.reset();
-                shared.lost(&peer, lane, out, &Lost::RESTARTED);
+                shared.report_lost(&peer, lane, out, &Lost::RESTARTED);
                 continue;
             }
-            Lost::NotDialled(lost) => shared.lost(&peer, lane, out, &lost),
+            Lost::NotDialled(lost) => shared.report_lost(&peer, lane, out, &lost),
         }
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
@@ -126,10 +132,10 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                 }
             }
             () = out.hinted.notified() => {}
-            () = tokio::time::sleep(backoff.wait()) => {}
+            () = tokio::time::sleep(backoff.next_delay()) => {}
         }
     }
-    out.closed();
+    out.mark_disconnected();
 }
 
 impl Lost {
@@ -189,10 +195,10 @@ async fn pump(
                 () = out.wake.notified() => {}
                 error = connection.closed() => return error.into(),
                 _ = writer.redial.changed() => return Lost::Restarted,
-                () = ping_due(out, limits.keep_alive, goes_first) => {
+                () = wait_until_ping_due(out, limits.keep_alive, goes_first) => {
                     let id = shared.ids.next_id();
                     // Sent even if an earlier ping is still being timed, because QUIC's acknowledgement is a sign of life.
-                    out.pinged(id);
+                    out.try_start_ping(id);
                     if writer.encoder.ping(id).is_ok()
                         && let Err(lost) = writer.write(shared).await
                     {
@@ -202,8 +208,8 @@ async fn pump(
             }
             continue;
         }
-        if let Some(agreed) = peer.agreed(out.lane, &hello) {
-            writer.encoder.agree(agreed, out.lane == Lane::Append);
+        if let Some(agreed) = peer.negotiate(out.lane, &hello) {
+            writer.encoder.apply_negotiated(agreed, out.lane == Lane::Append);
         }
         let messages = batch.len();
         if let Err(lost) = writer.send(shared, &mut batch, &mut passing).await {
@@ -211,13 +217,13 @@ async fn pump(
             add(&out.counters.dropped, messages + passing.len());
             return lost;
         }
-        out.caught_up();
+        out.clear_outage_if_drained();
     }
 }
 
 /// Waits until the next keep-alive ping is due, or until the connection is suspected to be dead.
-async fn ping_due(out: &OutLane, keep_alive: Duration, goes_first: bool) {
-    let quiet = until_ping(steady_time(tokio::time::Instant::now()), keep_alive, goes_first);
+async fn wait_until_ping_due(out: &OutLane, keep_alive: Duration, goes_first: bool) {
+    let quiet = next_ping_delay(steady_time(tokio::time::Instant::now()), keep_alive, goes_first);
     let _ = tokio::time::timeout(quiet, out.doubted.notified()).await;
 }
 
@@ -251,7 +257,7 @@ impl Writer<'_> {
             self.encode(item);
             while self.next_chunk() {
                 self.write(shared).await?;
-                self.out.drain_passing(passing, shared.limits.batch_bytes);
+                self.out.drain_overtaking(passing, shared.limits.batch_bytes);
                 for item in passing.drain(..) {
                     self.encode(item);
                 }
@@ -269,19 +275,19 @@ impl Writer<'_> {
                 self.sent.messages += 1;
                 self.sent.lens.push((len, streamed));
             }
-            Err(error) => self.not_sent(&error),
+            Err(error) => self.record_dropped(&error),
         }
     }
 
     /// Appends the next chunk of a long message. Returns whether more chunks follow.
     fn next_chunk(&mut self) -> bool {
         self.encoder.next_chunk().unwrap_or_else(|error| {
-            self.not_sent(&error);
+            self.record_dropped(&error);
             false
         })
     }
 
-    fn not_sent(&self, error: &WireError) {
+    fn record_dropped(&self, error: &WireError) {
         add(&self.out.counters.dropped, 1);
         tracing::warn!(%error, lane = ?self.out.lane, "a message could not be sent");
     }

@@ -126,7 +126,7 @@ impl LaneQueue {
         };
         if message.get_msg_type() == MessageType::MsgHeartbeat
             && let Some(older) = self.raft.items.iter_mut().find_map(|(_, item)| match item {
-                OutgoingMessage::Raft(older) if covers(&message, older) => Some(older),
+                OutgoingMessage::Raft(older) if supersedes(&message, older) => Some(older),
                 _ => None,
             })
         {
@@ -153,7 +153,7 @@ impl LaneQueue {
 
     /// Moves about `bytes` of messages that may overtake a partly sent large message into `batch`. These are Raft's append responses and
     /// all non-Raft messages.
-    pub(crate) fn drain_passing(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
+    pub(crate) fn drain_overtaking(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         let mut taken = 0_usize;
         let mut at = 0;
         while let Some((weight, item)) = self.raft.items.get(at) {
@@ -198,7 +198,7 @@ impl LaneQueue {
 
 /// Whether the heartbeat `newer` makes `older` redundant. If `older` carries a read-index context, `newer` must carry a context too,
 /// because the response to a later context confirms the earlier reads.
-fn covers(newer: &Message, older: &Message) -> bool {
+fn supersedes(newer: &Message, older: &Message) -> bool {
     older.get_msg_type() == MessageType::MsgHeartbeat
         && older.term <= newer.term
         && older.commit <= newer.commit
@@ -298,7 +298,7 @@ mod tests {
             assert_eq!(queue.put(item), QueueOutcome::Queued);
         }
         let mut passing = Vec::new();
-        queue.drain_passing(&mut passing, usize::MAX);
+        queue.drain_overtaking(&mut passing, usize::MAX);
         let indices: Vec<_> = passing
             .iter()
             .map(|item| match item {

@@ -46,7 +46,7 @@ const REASONS: [(Refusal, &str); 11] = [
     (Refusal::Calls, "calls"),
     (Refusal::Ticket, "tickets"),
 ];
-const QUIET: Duration = Duration::from_secs(1);
+const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Refusal {
     /// The reason's name in metrics.
@@ -80,7 +80,7 @@ impl RefusalCounters {
     fn count_at(&self, why: Refusal, now: Instant) -> Option<u64> {
         let total = self.counts[why as usize].fetch_add(1, Ordering::Relaxed) + 1;
         let last_logged = &mut self.last_logged.lock()[why as usize];
-        if last_logged.at.is_some_and(|at| now.saturating_duration_since(at) < QUIET) {
+        if last_logged.at.is_some_and(|at| now.saturating_duration_since(at) < MIN_LOG_INTERVAL) {
             return None;
         }
         let more = total.saturating_sub(last_logged.count);
@@ -110,7 +110,7 @@ mod tests {
             assert_eq!(refusals.count_at(Refusal::Frame, now), None);
         }
         assert_eq!(refusals.count_at(Refusal::Stranger, start), Some(1), "another reason");
-        assert_eq!(refusals.count_at(Refusal::Frame, start + QUIET), Some(1000));
+        assert_eq!(refusals.count_at(Refusal::Frame, start + MIN_LOG_INTERVAL), Some(1000));
         let all = refusals.all();
         assert!(all.contains(&(Refusal::Frame, 1001)) && all.contains(&(Refusal::Stranger, 1)));
     }

@@ -19,7 +19,7 @@ impl ConnectionRefusal {
     }
 
     /// A refusal that is not counted, because the peer did nothing wrong.
-    pub(crate) fn quietly(code: CloseCode) -> Self {
+    pub(crate) fn uncounted(code: CloseCode) -> Self {
         Self { why: None, code, text: code.to_string() }
     }
 
@@ -32,7 +32,7 @@ impl ConnectionRefusal {
         if let Some(why) = self.why {
             refusals.count(why, format_args!("{who}: {}", self.text));
         }
-        connection.close(self.code.var_int(), self.text.as_bytes());
+        connection.close(self.code.to_var_int(), self.text.as_bytes());
     }
 }
 
@@ -40,7 +40,7 @@ impl From<WireError> for ConnectionRefusal {
     fn from(error: WireError) -> Self {
         match error {
             // The connection is lost already.
-            WireError::Io { .. } => Self::quietly(CloseCode::Done),
+            WireError::Io { .. } => Self::uncounted(CloseCode::Done),
             error => Self::new(Refusal::Frame, CloseCode::Protocol, error.to_string()),
         }
     }

@@ -17,9 +17,9 @@ use crate::ids::RaftId;
 /// Maximum size in bytes of an RPC request or response payload, chosen so that payload and header fit in one control frame.
 pub const MAX_CALL_BYTES: usize = LARGE_MESSAGE_THRESHOLD - 512;
 /// Maximum time for handling an inbound RPC, even if the caller set a longer timeout or none.
-const LONGEST: Duration = Duration::from_mins(1);
+const MAX_HANDLER_TIMEOUT: Duration = Duration::from_mins(1);
 /// The error message for an RPC that exceeds the concurrency limit ([`super::NetLimits::calls_answered`]).
-const BUSY: &str = "busy: too many calls at once";
+const BUSY_MESSAGE: &str = "busy: too many calls at once";
 
 /// Calls `method` of a peer.
 pub(crate) async fn call(
@@ -60,7 +60,7 @@ pub(crate) async fn call(
         Ok(Ok(answer)) if answer.success() => Ok(answer.payload().unwrap_or_default()),
         Ok(Ok(answer)) => {
             let reason = answer.error().unwrap_or("it did not say why").to_owned();
-            if reason == BUSY {
+            if reason == BUSY_MESSAGE {
                 return Err(ClusterError::Busy { what: "the peer" });
             }
             Err(ClusterError::Refused { reason })
@@ -73,7 +73,7 @@ pub(crate) async fn call(
 
 /// Spawns a task to handle an RPC, so that the connection is not blocked, and returns `None`. If the RPC is rejected, returns the error
 /// response instead.
-pub(crate) fn answer(
+pub(crate) fn spawn_handler(
     shared: &Arc<NetworkState>,
     peer: &Arc<Peer>,
     request: RpcRequestView,
@@ -81,13 +81,14 @@ pub(crate) fn answer(
 ) -> Option<RpcReply> {
     let Ok(permit) = Arc::clone(&peer.answering).try_acquire_owned() else {
         shared.refusals.count(Refusal::Calls, format_args!("member {} calls too much", peer.id));
-        return Some(RpcReply::Err(BUSY.to_owned()));
+        return Some(RpcReply::Err(BUSY_MESSAGE.to_owned()));
     };
     if request.service() != SERVICE {
         let error = format!("there is no service `{}` here", request.service());
         return Some(RpcReply::Err(error));
     }
-    let waits = ticket.deadline_ms().map_or(LONGEST, |ms| Duration::from_millis(ms.into()));
+    let waits =
+        ticket.deadline_ms().map_or(MAX_HANDLER_TIMEOUT, |ms| Duration::from_millis(ms.into()));
     let task_shared = Arc::clone(shared);
     let peer = Arc::clone(peer);
     shared.spawn(async move {
@@ -96,7 +97,7 @@ pub(crate) fn answer(
         let work = shared.handlers.service.call(peer.id, request.method(), request.payload());
         let reply = tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
-            worked = tokio::time::timeout(waits.min(LONGEST), work) => match worked {
+            worked = tokio::time::timeout(waits.min(MAX_HANDLER_TIMEOUT), work) => match worked {
                 Ok(Ok(result)) if result.len() > MAX_CALL_BYTES => RpcReply::Err(format!(
                     "the answer has {} bytes where {MAX_CALL_BYTES} are allowed",
                     result.len()

@@ -11,19 +11,19 @@ use crate::timer::rest_of_period;
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// The idle timeout of connections between members. If a peer has a shorter timeout, that one applies, and the peer's keep-alives keep the
 /// connection open.
-pub(crate) const IDLE: Duration = Duration::from_secs(15);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between peer liveness checks.
-pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(250);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of liveness checks between pings to a peer that may be down.
-const PING_CHECKS: u32 = 2;
+const CHECKS_PER_PING: u32 = 2;
 /// Number of liveness checks that a peer is assumed to have missed by the time its UDP heartbeats time out.
-const MESH_CHECKS: u32 = 4;
+const MESH_TIMEOUT_CHECKS: u32 = 4;
 /// Number of consecutive missed liveness checks after which a peer is disconnected.
-const LOST_CHECKS: u32 = 12;
+const MAX_MISSED_CHECKS: u32 = 12;
 
 /// Returns the delay before the next ping on a connection that went idle at `time`. Pings are aligned across connections to share wake-ups.
 /// The two peers alternate, as set by `goes_first`, because a ping and its echo keep both directions alive. QUIC keep-alives cover any gap.
-pub(super) fn until_ping(time: Duration, keep_alive: Duration, goes_first: bool) -> Duration {
+pub(super) fn next_ping_delay(time: Duration, keep_alive: Duration, goes_first: bool) -> Duration {
     let least = keep_alive / 4;
     // Apart from the heartbeats of a large mesh, whose round trips the pings would lengthen.
     let shift = keep_alive / 16;
@@ -67,13 +67,13 @@ impl SilenceDetector {
         }
         self.checks += 1;
         if last.answers && !signs.answers {
-            self.checks = self.checks.max(MESH_CHECKS);
+            self.checks = self.checks.max(MESH_TIMEOUT_CHECKS);
         }
-        if self.checks >= LOST_CHECKS {
+        if self.checks >= MAX_MISSED_CHECKS {
             *self = Self::default();
             return Some(SilenceAction::Disconnect);
         }
-        self.checks.is_multiple_of(PING_CHECKS).then_some(SilenceAction::Ping)
+        self.checks.is_multiple_of(CHECKS_PER_PING).then_some(SilenceAction::Ping)
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
         for (goes_first, expected) in [(true, [7750, 15_750]), (false, [3750, 11_750])] {
             let times = (0..8000).map(Duration::from_millis);
             let mut pings: Vec<_> =
-                times.map(|time| time + until_ping(time, KEEP_ALIVE, goes_first)).collect();
+                times.map(|time| time + next_ping_delay(time, KEEP_ALIVE, goes_first)).collect();
             pings.dedup();
             assert_eq!(pings, expected.map(Duration::from_millis));
         }

@@ -163,7 +163,7 @@ impl NetworkState {
             raft_id: self.node.raft_id,
             storage: self.node.storage.0,
             boot: self.node.boot,
-            max_message: self.limits.message(lane),
+            max_message: self.limits.max_message_bytes(lane),
             features: self.limits.features(),
             ..Hello::default()
         }
@@ -171,27 +171,27 @@ impl NetworkState {
 
     /// Queues a message for `peer`. Returns `false` if it was dropped. The first drop of an outage is reported as [`Inbound::Unreachable`].
     pub(crate) fn send(&self, peer: &Peer, lane: Lane, item: OutgoingMessage) -> bool {
-        let Some(out) = peer.out(lane) else { return false };
+        let Some(out) = peer.out_lane(lane) else { return false };
         let queued = out.put(item);
         if !queued {
             self.wire.dropped();
         }
-        if !queued && out.tell_once() {
-            self.tell(peer.id, |news| news.unreachable = true);
+        if !queued && out.mark_outage_reported() {
+            self.queue_peer_event(peer.id, |news| news.unreachable = true);
         }
         queued
     }
 
     /// Logs a new outbound connection. For a control connection, also reports the peer as reachable.
-    pub(crate) fn connected(&self, peer: &Peer, lane: Lane) {
+    pub(crate) fn report_connected(&self, peer: &Peer, lane: Lane) {
         tracing::debug!(peer = peer.id, ?lane, "connected");
         if lane == Lane::Control {
-            self.tell(peer.id, |news| news.reachable = true);
+            self.queue_peer_event(peer.id, |news| news.reachable = true);
         }
     }
 
     /// Reports a lost or failed outbound connection to the node, once per outage. For a control connection, also fails the pending RPCs.
-    pub(crate) fn lost(&self, peer: &Peer, lane: Lane, out: &OutLane, lost: &NotDialled) {
+    pub(crate) fn report_lost(&self, peer: &Peer, lane: Lane, out: &OutLane, lost: &NotDialled) {
         if lane == Lane::Control {
             peer.calls.fail_all("the connection was lost");
             // Reports that are still waiting are out of date.
@@ -199,13 +199,13 @@ impl NetworkState {
                 news.reachable = false;
             }
         }
-        let refused = lost.refusal().filter(|closed| out.tell_refusal(closed.code));
-        let unreachable = out.tell_once();
+        let refused = lost.refusal().filter(|closed| out.record_refusal(closed.code));
+        let unreachable = out.mark_outage_reported();
         if refused.is_none() && !unreachable {
             return;
         }
         tracing::info!(peer = peer.id, ?lane, reason = lost.reason, "not connected");
-        self.tell(peer.id, |news| {
+        self.queue_peer_event(peer.id, |news| {
             news.unreachable |= unreachable;
             if let Some(closed) = refused {
                 news.refused = Some((closed.code, closed.reason.clone()));
@@ -213,14 +213,14 @@ impl NetworkState {
         });
     }
 
-    fn tell(&self, peer: RaftId, what: impl FnOnce(&mut News)) {
+    fn queue_peer_event(&self, peer: RaftId, what: impl FnOnce(&mut News)) {
         what(self.news.lock().entry(peer).or_default());
         self.wake.notify_one();
     }
 
     /// Delivers peer connectivity events to the node as fast as it accepts them. Pending events are coalesced per peer, so memory is
     /// bounded.
-    pub(crate) async fn tell_news(self: Arc<Self>) {
+    pub(crate) async fn deliver_peer_events(self: Arc<Self>) {
         loop {
             self.wake.notified().await;
             let news = std::mem::take(&mut *self.news.lock());
@@ -239,8 +239,8 @@ impl NetworkState {
     }
 
     /// Adds one received message to the peer's counters for `lane`.
-    pub(crate) fn received(peer: &Peer, lane: Lane, bytes: usize, gathered: u64) {
-        if let Some(out) = peer.out(lane) {
+    pub(crate) fn count_received(peer: &Peer, lane: Lane, bytes: usize, gathered: u64) {
+        if let Some(out) = peer.out_lane(lane) {
             super::lane::add(&out.counters.received, 1);
             super::lane::add(&out.counters.received_bytes, bytes);
             out.counters.gathered_bytes.fetch_add(gathered, Ordering::Relaxed);

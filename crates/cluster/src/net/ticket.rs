@@ -19,9 +19,9 @@ const VERSION: &str = "1";
 pub const MAX_MEMBERS: usize = 3;
 /// Maximum number of addresses that a ticket names for each member.
 pub const MAX_ADDRESSES: usize = 4;
-const CHECKSUM: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 /// Maximum length of a ticket string in bytes. Longer input is rejected without being decoded.
-const MAX_TEXT: usize = 1024;
+const MAX_TEXT_BYTES: usize = 1024;
 
 /// The role of a node that joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -140,14 +140,14 @@ impl Ticket {
     /// # Errors
     /// [`TicketError::Expired`], [`TicketError::Damaged`].
     pub fn check(&self, now_ms: u64) -> Result<(), TicketError> {
-        self.shape()?;
+        self.validate()?;
         match now_ms.checked_sub(self.expires_ms) {
             Some(late) => Err(TicketError::Expired { ago_seconds: late / 1000 }),
             None => Ok(()),
         }
     }
 
-    fn shape(&self) -> Result<(), TicketError> {
+    fn validate(&self) -> Result<(), TicketError> {
         if !(1..=MAX_MEMBERS).contains(&self.members.len()) {
             return Err(TicketError::Damaged { reason: "it names no member, or too many" });
         }
@@ -195,7 +195,7 @@ impl Ticket {
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, TicketError> {
         let damaged = |reason| TicketError::Damaged { reason };
-        let Some((body, sum)) = bytes.split_last_chunk::<CHECKSUM>() else {
+        let Some((body, sum)) = bytes.split_last_chunk::<CHECKSUM_BYTES>() else {
             return Err(damaged("it is too short"));
         };
         if checksum(body) != *sum {
@@ -203,7 +203,7 @@ impl Ticket {
         }
         let mut rest = Rest(body);
         let ticket = rest.ticket().ok_or(damaged("its content makes no sense"))?;
-        ticket.shape()?;
+        ticket.validate()?;
         if rest.0.is_empty() { Ok(ticket) } else { Err(damaged("something follows its end")) }
     }
 }
@@ -251,10 +251,10 @@ impl Rest<'_> {
     }
 }
 
-fn checksum(bytes: &[u8]) -> [u8; CHECKSUM] {
+fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let digest = blake3::derive_key("straightway join ticket 1: checksum", bytes);
-    let mut sum = [0; CHECKSUM];
-    sum.copy_from_slice(&digest[..CHECKSUM]);
+    let mut sum = [0; CHECKSUM_BYTES];
+    sum.copy_from_slice(&digest[..CHECKSUM_BYTES]);
     sum
 }
 
@@ -278,7 +278,7 @@ impl FromStr for Ticket {
 
     fn from_str(text: &str) -> Result<Self, TicketError> {
         let text = text.trim();
-        let Some(rest) = text.strip_prefix(PREFIX).filter(|_| text.len() <= MAX_TEXT) else {
+        let Some(rest) = text.strip_prefix(PREFIX).filter(|_| text.len() <= MAX_TEXT_BYTES) else {
             return Err(TicketError::NotATicket);
         };
         // Base32 has no digits 0, 1, 8 and 9; a version is one digit.

@@ -32,12 +32,12 @@ impl Service for CallHandler {
             let Some(node) = self.0.upgrade() else {
                 return Err("this node is being stopped".to_owned());
             };
-            answer(&node, peer, method, payload).await.map_err(|error| error.to_string())
+            handle_call(&node, peer, method, payload).await.map_err(|error| error.to_string())
         })
     }
 }
 
-async fn answer(
+async fn handle_call(
     node: &Node,
     peer: RaftId,
     method: &str,
@@ -72,12 +72,12 @@ async fn answer(
             leader.ask_driver(|answer| DriverInput::Release(index, answer)).await.map(done)
         }
         SNAPSHOT_FAILED => leader.letterbox.put(DriverInput::SnapshotFailed(peer)).map(done),
-        UNANNOUNCED => node.unannounced.answer(&payload),
-        ATTRIBUTES => node.attributes.answer(&payload).await,
-        KEEPS => node.unlogged.answer(&payload).await,
+        UNANNOUNCED => node.unannounced.answer_put_query(&payload),
+        ATTRIBUTES => node.attributes.handle_request(&payload).await,
+        KEEPS => node.unlogged.answer_key_query(&payload).await,
         QUESTION => node.unlogged.answer_question(&payload).await,
-        MEMBER_LIST => missed::answer(&node.peers),
-        MEMBERS => node.membership.answer(&payload).await,
+        MEMBER_LIST => missed::encode_member_list(&node.peers),
+        MEMBERS => node.membership.handle_request(&payload).await,
         _ => Err(ClusterError::Refused {
             reason: format!("there is no {method:?}; is the other node newer?"),
         }),

@@ -96,7 +96,7 @@ impl Cluster {
 
     /// Waits until this node has heard from a majority and can serve. Returns `false` if the timeout `patience` expires first.
     pub async fn ready(&self, patience: Duration) -> bool {
-        self.0.leader.barrier(patience).await.is_ok()
+        self.0.leader.read_barrier(patience).await.is_ok()
     }
 
     /// Waits until the node cannot go on, because its disk failed, it has been removed, or it was stopped. Returns the reason.
@@ -111,12 +111,12 @@ impl Cluster {
     /// cluster has only one member. Such a node is promoted once it has caught up, provided that the number of voters becomes odd and at
     /// most five.
     pub async fn ticket(&self, lifetime: Duration, role: JoinRole) -> Result<Ticket, ClusterError> {
-        self.0.admission.ticket(lifetime, role).await
+        self.0.admission.issue_ticket(lifetime, role).await
     }
 
     /// Promotes a learner to a voter, even if this results in an even number of voters.
     pub async fn add(&self, id: RaftId) -> Result<(), ClusterError> {
-        self.0.membership.add(id).await
+        self.0.membership.add_voter(id).await
     }
 
     /// Removes a member for good. It may come back only as a new one, with an empty data folder.
@@ -126,7 +126,7 @@ impl Cluster {
 
     /// Hands leadership to a voter.
     pub async fn transfer(&self, to: RaftId) -> Result<(), ClusterError> {
-        self.0.membership.transfer(to).await
+        self.0.membership.transfer_leadership(to).await
     }
 }
 
@@ -134,13 +134,13 @@ impl Cluster {
 impl Cluster {
     /// Allocates an ID for an object that is about to be stored on this node.
     pub fn new_object(&self) -> NewObject {
-        self.0.unannounced.number(0)
+        self.0.unannounced.allocate_id(0)
     }
 
     /// Allocates an ID for a new object that has attributes (metadata stored with the body, outside the Raft log). A flag in the ID tells
     /// members that receive a copy to fetch the attributes too.
     pub fn new_object_with_attributes(&self) -> NewObject {
-        self.0.unannounced.number(ObjectId::ATTRIBUTES)
+        self.0.unannounced.allocate_id(ObjectId::HAS_ATTRIBUTES_BIT)
     }
 
     /// Sets the memory limit of the object catalogue ([`Catalogue::memory`]), which is unlimited by default. While it is exceeded, each put
@@ -154,7 +154,7 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Config`] with the field that is over its limit.
     pub fn check(&self, info: &ObjectInfo) -> Result<(), ClusterError> {
-        self.0.writes.check(info)
+        self.0.writes.check_limits(info)
     }
 
     /// Publishes `object` under its key across the cluster. The local store must already hold the whole body, and `info` must include the
@@ -210,7 +210,7 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Refused`]: no member could send it; [`ClusterError::Busy`].
     pub async fn bring(&self, entry: &Arc<ObjectEntry>) -> Result<bool, ClusterError> {
-        self.0.fetches.bring(entry).await
+        self.0.fetches.prefetch(entry).await
     }
 
     /// Fetches a part of an object for a client. It is not stored here.
@@ -228,7 +228,7 @@ impl Cluster {
     /// # Errors
     /// Why a holder could not be asked, if none of the others has them.
     pub async fn attributes(&self, entry: &ObjectEntry) -> Result<Bytes, ClusterError> {
-        self.0.attributes.of(entry).await
+        self.0.attributes.fetch(entry).await
     }
 }
 
@@ -237,21 +237,21 @@ impl Cluster {
     /// Reports that this node has no copy of the object any more, because it was evicted or has expired.
     pub fn lost(&self, object: ObjectId) {
         if self.catalogue().by_object(object).is_some() {
-            self.0.replicas.holdings.lost(self.id(), object);
+            self.0.replicas.holdings.report_lost(self.id(), object);
         }
     }
 
     /// Reports that this node's copy of the object is damaged. It is not served, and the cluster makes another copy.
     pub fn damaged(&self, object: ObjectId) {
         if self.catalogue().by_object(object).is_some() {
-            self.0.replicas.holdings.damaged(self.id(), object);
+            self.0.replicas.holdings.report_damaged(self.id(), object);
         }
     }
 
     /// Returns the `objects` that no running put can still add to the catalogue. An object is omitted if the member that created it cannot
     /// be reached.
     pub async fn abandoned(&self, objects: impl IntoIterator<Item = ObjectId>) -> Vec<ObjectId> {
-        self.0.unannounced.abandoned(objects).await
+        self.0.unannounced.find_abandoned(objects).await
     }
 }
 
@@ -262,7 +262,7 @@ impl Cluster {
     ///
     /// Members that see each other differently may name different ones, for as long as that lasts.
     pub fn keeper(&self, key: &str) -> Option<Arc<Member>> {
-        self.0.unlogged.keeper(key, |_| true)
+        self.0.unlogged.responsible_member(key, |_| true)
     }
 
     /// Returns the other reachable members in rendezvous hash order for `key`, highest rank first.
@@ -274,7 +274,7 @@ impl Cluster {
     /// Whether another member may have data for `key` outside the Raft log, such as a cached response ([`crate::Observer::keeps`]). A
     /// timeout counts as `true`. The check writes nothing and costs one round trip.
     pub async fn others_may_keep(&self, key: &str) -> bool {
-        self.0.unlogged.others_may_keep(key).await
+        self.0.unlogged.others_may_have(key).await
     }
 
     /// Asks every member to mark its matching cached data as stale, through [`crate::Observer::purging_softly`]. Objects in the catalogue
@@ -336,14 +336,14 @@ impl Cluster {
     /// Whether `member` is this node or replies to heartbeats.
     #[doc(hidden)]
     pub fn answers(&self, member: RaftId) -> bool {
-        member == self.id() || self.0.peers.mesh.answers(member)
+        member == self.id() || self.0.peers.mesh.is_reachable(member)
     }
 
     /// Picks the reachable member that is responsible for `key` by rendezvous hashing, preferring current and future voters
     /// ([`Self::is_lasting`]). Returns `None` if that is this member.
     #[doc(hidden)]
     pub fn lasting_keeper(&self, key: &str) -> Option<Arc<Member>> {
-        self.0.unlogged.keeper(key, |member| self.is_lasting(member))
+        self.0.unlogged.responsible_member(key, |member| self.is_lasting(member))
     }
 
     /// Returns a token that authenticates this member to `peer` outside the cluster's connections, or `None` if the two are not connected.

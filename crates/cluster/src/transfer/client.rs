@@ -10,7 +10,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::parts::TransferFrame;
 use super::stream::{
-    BodyPiece, BodyReader, PROGRESS, TransferReceiver, TransferSender, new_hasher, not_hashed,
+    BodyPiece, BodyReader, PROGRESS_TIMEOUT, TransferReceiver, TransferSender, hash_error,
+    new_hasher,
 };
 use super::talk::{
     Trailer, TransferAnswer, TransferRequest, decode_answer, encode_opening, invalid,
@@ -135,8 +136,9 @@ impl Transfers {
         let connection = Box::pin(self.network.open_bulk(peer)).await?;
         let unreachable = |reason: String| ClusterError::Unreachable { peer, reason };
         // Waits while the peer still serves earlier transfers.
-        let opened = tokio::time::timeout(PROGRESS, connection.open_bi()).await;
-        let opened = opened.map_err(|_| unreachable(format!("no stream within {PROGRESS:?}")))?;
+        let opened = tokio::time::timeout(PROGRESS_TIMEOUT, connection.open_bi()).await;
+        let opened =
+            opened.map_err(|_| unreachable(format!("no stream within {PROGRESS_TIMEOUT:?}")))?;
         let (send, receive) = opened.map_err(|error| unreachable(error.to_string()))?;
         let mut sender = TransferSender::new(send);
         let receiver = TransferReceiver::new(receive, self.pool.clone());
@@ -154,19 +156,19 @@ impl Transfers {
         let Open { mut sender, mut receiver, permit } =
             self.open(peer, &opening, TransferSort::Store).await?;
         let sent = {
-            let answer = receiver.next(FOR_EVER);
+            let answer = receiver.next(NO_TIMEOUT);
             tokio::pin!(answer);
             tokio::select! {
                 biased;
                 // The peer has answered early: it has no room, or found an error.
                 answer = &mut answer => Err(Some(answer)),
-                sent = sender.body(source) => match sent {
+                sent = sender.send_body(source) => match sent {
                     Ok(trailer) => Ok(trailer),
                     Err(error @ ClusterError::Store(_)) => return Err(error),
                     // The peer has stopped reading and may send the reason.
-                    Err(error) => match tokio::time::timeout(PROGRESS, answer).await {
+                    Err(error) => match tokio::time::timeout(PROGRESS_TIMEOUT, answer).await {
                         Ok(Ok(part)) => Err(Some(Ok(part))),
-                        _ => return Err(at(peer, error)),
+                        _ => return Err(attribute_to_peer(peer, error)),
                     },
                 },
             }
@@ -175,12 +177,14 @@ impl Transfers {
             Ok(trailer) => {
                 sender.finish();
                 // The peer needs time to make the object durable.
-                (Some(trailer), receiver.next(PROGRESS * 3).await)
+                (Some(trailer), receiver.next(PROGRESS_TIMEOUT * 3).await)
             }
             Err(answer) => (None, answer.unwrap_or_else(|| Err(invalid(&"no answer")))),
         };
         drop(permit);
-        let TransferFrame::Response(answer) = answer.map_err(|error| at(peer, error))? else {
+        let TransferFrame::Response(answer) =
+            answer.map_err(|error| attribute_to_peer(peer, error))?
+        else {
             return Err(invalid(&"another frame came in place of its answer"));
         };
         match (decode_answer(&answer)?, trailer) {
@@ -196,9 +200,12 @@ impl Transfers {
         sort: TransferSort,
     ) -> Result<(TransferAnswer, BodyReader, OwnedSemaphorePermit), ClusterError> {
         let Open { mut sender, mut receiver, permit } = self.open(peer, opening, sort).await?;
-        sender.flush().await.map_err(|error| at(peer, error))?;
+        sender.flush().await.map_err(|error| attribute_to_peer(peer, error))?;
         sender.finish();
-        let answer = receiver.next(PROGRESS).await.map_err(|error| at(peer, error))?;
+        let answer = receiver
+            .next(PROGRESS_TIMEOUT)
+            .await
+            .map_err(|error| attribute_to_peer(peer, error))?;
         let TransferFrame::Response(answer) = answer else {
             return Err(invalid(&"another frame came in place of its answer"));
         };
@@ -207,10 +214,10 @@ impl Transfers {
 }
 
 /// A timeout that never expires in practice, for reads whose timeout is set elsewhere.
-const FOR_EVER: std::time::Duration = std::time::Duration::from_hours(24);
+const NO_TIMEOUT: std::time::Duration = std::time::Duration::from_hours(24);
 
 /// Converts a stream error (`WireError::Invalid`) into [`ClusterError::Unreachable`] for `peer`. Returns other errors unchanged.
-fn at(peer: RaftId, error: ClusterError) -> ClusterError {
+fn attribute_to_peer(peer: RaftId, error: ClusterError) -> ClusterError {
     match error {
         ClusterError::Wire(straightway_wire::WireError::Invalid { what: _, reason }) => {
             ClusterError::Unreachable { peer, reason }
@@ -279,10 +286,10 @@ impl<About> Pull<About> {
         }
         let promised = self.promised.len;
         if let Some(hasher) = &mut self.hasher {
-            hasher.make_room().await.map_err(not_hashed)?;
+            hasher.make_room().await.map_err(hash_error)?;
         }
         if self.trailer.is_none() {
-            match self.body.next().await.map_err(|error| at(self.peer, error))? {
+            match self.body.next().await.map_err(|error| attribute_to_peer(self.peer, error))? {
                 BodyPiece::Chunk(_) if promised.is_some_and(|len| self.body.len() > len) => {
                     return Err(StoreError::Digest.into());
                 }
@@ -297,7 +304,7 @@ impl<About> Pull<About> {
         }
         let mut is_wrong = promised.is_some_and(|len| self.body.len() != len);
         if let Some(hasher) = &mut self.hasher {
-            let found: [u8; 32] = hasher.finish().await.map_err(not_hashed)?.finalize().into();
+            let found: [u8; 32] = hasher.finish().await.map_err(hash_error)?.finalize().into();
             let promised = self.promised.digest.or_else(|| self.trailer.as_ref()?.digest);
             is_wrong |= promised.is_some_and(|digest| digest != found);
         }

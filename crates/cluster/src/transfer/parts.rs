@@ -17,7 +17,7 @@ use straightway_wire::{
     WireError, crc32c, encode_frame,
 };
 
-use super::talk::{MAX_TALK, invalid};
+use super::talk::{MAX_CONTROL_BYTES, invalid};
 use crate::error::ClusterError;
 
 /// Appends a chunk frame with the sequence number `seq` to `out`.
@@ -35,7 +35,7 @@ pub(crate) fn encode_end(out: &mut Segments, seq: u32, aborted: bool) -> Result<
 }
 
 /// Writes a heartbeat.
-pub(crate) fn encode_alive(out: &mut Segments) -> Result<(), WireError> {
+pub(crate) fn encode_heartbeat(out: &mut Segments) -> Result<(), WireError> {
     encode_frame(out, &MessageHeader::new(MessageType::Heartbeat), Bytes::new())
 }
 
@@ -84,7 +84,7 @@ impl Gather {
         }
     }
 
-    fn missing(&self) -> usize {
+    fn missing_bytes(&self) -> usize {
         match self {
             Self::Body(buffer) => buffer.remaining(),
             Self::Talk { bytes, len } => len - bytes.len(),
@@ -143,7 +143,7 @@ impl TransferParser {
                     if *have == wanted && *have > 2 {
                         let header = MessageHeader::decode(&bytes[..wanted])?;
                         self.state = State::START;
-                        if let Some(part) = self.begin(header)? {
+                        if let Some(part) = self.begin_frame(header)? {
                             return Ok(Some(part));
                         }
                         continue;
@@ -158,7 +158,7 @@ impl TransferParser {
                 }
                 State::Payload { gather, .. } => {
                     let taken = gather.write(&self.current);
-                    let missing = gather.missing();
+                    let missing = gather.missing_bytes();
                     self.advance(taken);
                     if missing == 0 {
                         let state = std::mem::replace(&mut self.state, State::START);
@@ -182,11 +182,14 @@ impl TransferParser {
     }
 
     /// Validates `header` and starts reading its payload. Returns the frame if the whole payload is already buffered.
-    fn begin(&mut self, header: MessageHeader) -> Result<Option<TransferFrame>, ClusterError> {
+    fn begin_frame(
+        &mut self,
+        header: MessageHeader,
+    ) -> Result<Option<TransferFrame>, ClusterError> {
         let len = header.payload_len as usize;
         let limit = match header.msg_type {
             MessageType::StreamChunk => CHUNK_BYTES,
-            MessageType::Request | MessageType::Response => MAX_TALK,
+            MessageType::Request | MessageType::Response => MAX_CONTROL_BYTES,
             MessageType::StreamEnd | MessageType::Heartbeat => 0,
             other => {
                 return Err(invalid(&format_args!("a {other:?} is not allowed in a transfer")));
@@ -348,7 +351,7 @@ mod tests {
             for (seq, size) in (1_u32..).zip(&sizes) {
                 let chunk = Bytes::from(vec![seq.to_le_bytes()[0]; *size]);
                 encode_chunk(&mut out, seq, chunk.clone()).expect("encoded");
-                encode_alive(&mut out).expect("encoded");
+                encode_heartbeat(&mut out).expect("encoded");
                 expected.extend([TransferFrame::Chunk(chunk), TransferFrame::Alive]);
             }
             let last = u32::try_from(sizes.len()).expect("few") + 1;

@@ -10,9 +10,9 @@ use straightway_wire::CHUNK_BYTES;
 
 use super::parts::TransferFrame;
 use super::sources::ReaderSource;
-use super::stream::{BodyPiece, BodyReader, PROGRESS, TransferReceiver, TransferSender};
+use super::stream::{BodyPiece, BodyReader, PROGRESS_TIMEOUT, TransferReceiver, TransferSender};
 use super::talk::{
-    TransferAnswer, TransferRequest, decode_opening, encode_answer, invalid, object,
+    TransferAnswer, TransferRequest, decode_object_id, decode_opening, encode_answer, invalid,
 };
 use super::{ChunkSource, SnapshotMark};
 use crate::error::ClusterError;
@@ -124,49 +124,54 @@ impl TransferServer {
         mut sender: TransferSender,
         mut receiver: TransferReceiver,
     ) -> Result<(), ClusterError> {
-        let TransferFrame::Request(opening) = receiver.next(PROGRESS).await? else {
+        let TransferFrame::Request(opening) = receiver.next(PROGRESS_TIMEOUT).await? else {
             return Err(invalid(&"it does not begin with a request"));
         };
         match decode_opening(&opening)? {
             TransferRequest::Push { id, info } => {
-                let stored =
-                    self.take_object(peer, object(id), info, BodyReader::new(receiver)).await;
+                let stored = self
+                    .receive_object(peer, decode_object_id(id), info, BodyReader::new(receiver))
+                    .await;
                 let stored = stored.map(|digest| TransferAnswer::Stored { digest });
-                self.conclude(&mut sender, stored, &self.counters.stored).await
+                self.send_outcome(&mut sender, stored, &self.counters.stored).await
             }
             TransferRequest::Pull { id, offset, len } => {
-                let reader: Arc<dyn ObjectReader> = match self.store.open(object(id)).await {
-                    Ok(Some(reader)) => reader.into(),
-                    Ok(None) => return say(&mut sender, &TransferAnswer::Missing).await,
-                    Err(error) => return say(&mut sender, &error.into()).await,
-                };
+                let reader: Arc<dyn ObjectReader> =
+                    match self.store.open(decode_object_id(id)).await {
+                        Ok(Some(reader)) => reader.into(),
+                        Ok(None) => {
+                            return send_answer(&mut sender, &TransferAnswer::Missing).await;
+                        }
+                        Err(error) => return send_answer(&mut sender, &error.into()).await,
+                    };
                 let answer = TransferAnswer::Found { info: reader.info().clone() };
                 let count = if len.is_some() { &self.counters.parts } else { &self.counters.sent };
                 let mut source = ReaderSource::part(reader, offset, len);
-                self.give(&mut sender, &answer, &mut source, count).await
+                self.send_with_body(&mut sender, &answer, &mut source, count).await
             }
             TransferRequest::PullUnlogged { question } => {
                 let opened = async { self.unlogged.as_ref()?.open(question).await };
                 let Some(mut source) = opened.await else {
-                    return say(&mut sender, &TransferAnswer::Missing).await;
+                    return send_answer(&mut sender, &TransferAnswer::Missing).await;
                 };
                 let answer = TransferAnswer::Found { info: ObjectInfo::default() };
-                self.give(&mut sender, &answer, &mut *source, &self.counters.parts).await
+                self.send_with_body(&mut sender, &answer, &mut *source, &self.counters.parts).await
             }
             TransferRequest::PullSnapshot { index } => {
                 let (mark, mut source) = match self.snapshots.open(index).await {
                     Ok(Some(found)) => found,
-                    Ok(None) => return say(&mut sender, &TransferAnswer::Missing).await,
-                    Err(error) => return say(&mut sender, &error.into()).await,
+                    Ok(None) => return send_answer(&mut sender, &TransferAnswer::Missing).await,
+                    Err(error) => return send_answer(&mut sender, &error.into()).await,
                 };
                 let answer = TransferAnswer::FoundSnapshot { mark };
-                self.give(&mut sender, &answer, &mut *source, &self.counters.snapshots).await
+                self.send_with_body(&mut sender, &answer, &mut *source, &self.counters.snapshots)
+                    .await
             }
         }
     }
 
     /// Sends `answer`, followed by the body from `source`. Increments `count` on success.
-    async fn give(
+    async fn send_with_body(
         &self,
         sender: &mut TransferSender,
         answer: &TransferAnswer,
@@ -175,14 +180,14 @@ impl TransferServer {
     ) -> Result<(), ClusterError> {
         encode_answer(&mut sender.out, answer)?;
         sender.flush().await?;
-        let trailer = sender.body(source).await?;
+        let trailer = sender.send_body(source).await?;
         sender.finish();
         self.counters.bytes_out.fetch_add(trailer.len, Ordering::Relaxed);
         count.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
-    async fn take_object(
+    async fn receive_object(
         &self,
         peer: RaftId,
         id: ObjectId,
@@ -190,7 +195,7 @@ impl TransferServer {
         body: BodyReader,
     ) -> Result<[u8; 32], ClusterError> {
         let mut sink = self.store.create(id, &info).await?;
-        let taken = self.take_body(&info, body, &mut *sink);
+        let taken = self.receive_body(&info, body, &mut *sink);
         let (digest, attributes) = tokio::try_join!(taken, self.attributes_of(peer, id))?;
         if !attributes.is_empty() {
             sink.set_attributes(attributes)?;
@@ -199,7 +204,7 @@ impl TransferServer {
     }
 
     /// Writes a received body to `sink`. Returns the digest that the sender declared, if any, without verifying it.
-    async fn take_body(
+    async fn receive_body(
         &self,
         info: &ObjectInfo,
         mut body: BodyReader,
@@ -232,7 +237,7 @@ impl TransferServer {
     }
 
     /// Tells the peer whether its object was stored. Increments `count` on success.
-    async fn conclude(
+    async fn send_outcome(
         &self,
         sender: &mut TransferSender,
         outcome: Result<TransferAnswer, ClusterError>,
@@ -241,22 +246,25 @@ impl TransferServer {
         match outcome {
             Ok(answer) => {
                 count.fetch_add(1, Ordering::Relaxed);
-                say(sender, &answer).await
+                send_answer(sender, &answer).await
             }
             Err(ClusterError::Store(error)) => {
                 self.counters.failed.fetch_add(1, Ordering::Relaxed);
-                say(sender, &error.into()).await
+                send_answer(sender, &error.into()).await
             }
             Err(error) => {
                 // The peer may have gone, so a failure to answer is ignored.
-                let _ = say(sender, &TransferAnswer::failed(&error)).await;
+                let _ = send_answer(sender, &TransferAnswer::failed(&error)).await;
                 Err(error)
             }
         }
     }
 }
 
-async fn say(sender: &mut TransferSender, answer: &TransferAnswer) -> Result<(), ClusterError> {
+async fn send_answer(
+    sender: &mut TransferSender,
+    answer: &TransferAnswer,
+) -> Result<(), ClusterError> {
     encode_answer(&mut sender.out, answer)?;
     sender.flush().await?;
     sender.finish();

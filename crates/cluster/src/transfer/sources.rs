@@ -97,7 +97,7 @@ impl ChunkSource for StoredSource {
                 Some(open) => open,
                 none => {
                     let found = self.store.open(self.object).await?;
-                    none.insert(ReaderSource::new(Arc::from(found.ok_or_else(gone)?)))
+                    none.insert(ReaderSource::new(Arc::from(found.ok_or_else(evicted_error)?)))
                 }
             };
             open.next().await
@@ -113,7 +113,7 @@ impl ChunkSource for StoredSource {
     }
 }
 
-fn gone() -> StoreError {
+fn evicted_error() -> StoreError {
     StoreError::Failed {
         what: "finding an object that has been stored",
         source: "it has been evicted: the cache is too small for what is being stored".into(),

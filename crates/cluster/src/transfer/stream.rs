@@ -11,21 +11,21 @@ use straightway_buffer::MemoryPool;
 use straightway_wire::{CHUNK_BYTES, QUIC_CUT, Segments, WireError};
 
 use super::ChunkSource;
-use super::parts::{TransferFrame, TransferParser, encode_alive, encode_chunk, encode_end};
+use super::parts::{TransferFrame, TransferParser, encode_chunk, encode_end, encode_heartbeat};
 use super::talk::{Trailer, decode_trailer, encode_trailer, invalid};
 use crate::error::ClusterError;
 use crate::store::{BoxFuture, StoreError};
 
 /// A transfer times out after this long without progress.
-pub(crate) const PROGRESS: Duration = Duration::from_secs(10);
+pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a sender without data sends a heartbeat.
-const ALIVE: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// A body below this size in bytes is sent in a single write, together with the frames before and after it.
-const TOGETHER: usize = 16 << 10;
+const SINGLE_WRITE_BYTES: usize = 16 << 10;
 /// Maximum number of chunks that are read from a QUIC stream in one call.
-const PIECES: usize = 64;
+const MAX_CHUNKS_PER_READ: usize = 64;
 /// The code with which a stream is aborted.
-const ABANDONED: VarInt = VarInt::from_u32(1);
+const ABORT_CODE: VarInt = VarInt::from_u32(1);
 
 /// The receiving half of a transfer's stream. Dropping it early tells the sender to stop.
 #[derive(Debug)]
@@ -38,12 +38,12 @@ pub(crate) struct TransferReceiver {
 
 impl TransferReceiver {
     pub(crate) fn new(stream: RecvStream, pool: MemoryPool) -> Self {
-        let pieces = vec![Bytes::new(); PIECES];
+        let pieces = vec![Bytes::new(); MAX_CHUNKS_PER_READ];
         Self { stream, parts: TransferParser::new(pool), pieces, ready: 0..0 }
     }
 
     /// Reads the next frame, which may be a heartbeat. Returns `None` at the end of the stream.
-    async fn any(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
+    async fn read_frame(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             if let Some(part) = self.parts.next_part()? {
                 return Ok(Some(part));
@@ -56,7 +56,7 @@ impl TransferReceiver {
                 .stream
                 .read_many_chunks(&mut self.pieces)
                 .await
-                .map_err(|error| lost(&error))?
+                .map_err(|error| stream_error(&error))?
             {
                 Some(read) => self.ready = 0..read,
                 None if self.parts.is_idle() => return Ok(None),
@@ -68,7 +68,7 @@ impl TransferReceiver {
     /// Reads the next frame, skipping heartbeats. Times out if nothing arrives for the duration `within`.
     pub(crate) async fn next(&mut self, within: Duration) -> Result<TransferFrame, ClusterError> {
         loop {
-            let Ok(part) = tokio::time::timeout(within, self.any()).await else {
+            let Ok(part) = tokio::time::timeout(within, self.read_frame()).await else {
                 return Err(ClusterError::Timeout {
                     what: "a transfer's next part",
                     waited: within,
@@ -106,7 +106,7 @@ impl BodyReader {
         if self.done {
             return Err(invalid(&"it has ended"));
         }
-        match self.receiver.next(PROGRESS).await? {
+        match self.receiver.next(PROGRESS_TIMEOUT).await? {
             TransferFrame::Chunk(chunk) => {
                 self.len = self.len.saturating_add(chunk.len() as u64);
                 Ok(BodyPiece::Chunk(chunk))
@@ -115,7 +115,8 @@ impl BodyReader {
                 Err(ClusterError::Refused { reason: "the sender has given up".to_owned() })
             }
             TransferFrame::End { aborted: false } => {
-                let TransferFrame::Request(trailer) = self.receiver.next(PROGRESS).await? else {
+                let TransferFrame::Request(trailer) = self.receiver.next(PROGRESS_TIMEOUT).await?
+                else {
                     return Err(invalid(&"another frame came in place of its trailer"));
                 };
                 let trailer = decode_trailer(&trailer)?;
@@ -156,7 +157,7 @@ impl Drop for TransferSender {
     fn drop(&mut self) {
         if !self.finished {
             // If this fails, the connection is lost, and the receiver learns it from that.
-            let _ = self.stream.reset(ABANDONED);
+            let _ = self.stream.reset(ABORT_CODE);
         }
     }
 }
@@ -166,14 +167,17 @@ impl TransferSender {
         Self { stream, out: Segments::new(QUIC_CUT), seq: 0, finished: false }
     }
 
-    /// Writes the buffered frames to the stream. Times out after [`PROGRESS`].
+    /// Writes the buffered frames to the stream. Times out after [`PROGRESS_TIMEOUT`].
     pub(crate) async fn flush(&mut self) -> Result<(), ClusterError> {
         let written = self.stream.write_all_chunks(self.out.finish());
-        let Ok(written) = tokio::time::timeout(PROGRESS, written).await else {
-            return Err(ClusterError::Timeout { what: "a transfer's receiver", waited: PROGRESS });
+        let Ok(written) = tokio::time::timeout(PROGRESS_TIMEOUT, written).await else {
+            return Err(ClusterError::Timeout {
+                what: "a transfer's receiver",
+                waited: PROGRESS_TIMEOUT,
+            });
         };
         self.out.clear();
-        written.map_err(|error| lost(&error))
+        written.map_err(|error| stream_error(&error))
     }
 
     /// Ends the stream.
@@ -189,7 +193,10 @@ impl TransferSender {
     }
 
     /// Waits for `future` and sends heartbeats meanwhile. Bytes in `out` are sent before any wait.
-    async fn wait_for<T>(&mut self, mut future: BoxFuture<'_, T>) -> Result<T, ClusterError> {
+    async fn wait_with_heartbeats<T>(
+        &mut self,
+        mut future: BoxFuture<'_, T>,
+    ) -> Result<T, ClusterError> {
         if let Poll::Ready(done) =
             poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await
         {
@@ -197,23 +204,23 @@ impl TransferSender {
         }
         self.flush().await?;
         loop {
-            if let Ok(done) = tokio::time::timeout(ALIVE, &mut future).await {
+            if let Ok(done) = tokio::time::timeout(HEARTBEAT_INTERVAL, &mut future).await {
                 return Ok(done);
             }
-            encode_alive(&mut self.out)?;
+            encode_heartbeat(&mut self.out)?;
             self.flush().await?;
         }
     }
 
     /// Sends the frames in `out`, a whole body, and its trailer. If the source fails, the receiver is notified that the body is incomplete.
-    pub(crate) async fn body(
+    pub(crate) async fn send_body(
         &mut self,
         source: &mut dyn ChunkSource,
     ) -> Result<Trailer, ClusterError> {
         let mut hasher = (!source.knows_digest()).then(new_hasher);
         let mut len = 0_u64;
         loop {
-            let chunk = match self.wait_for(source.next()).await? {
+            let chunk = match self.wait_with_heartbeats(source.next()).await? {
                 Ok(Some(chunk)) => chunk,
                 Ok(None) => break,
                 Err(error) => {
@@ -226,7 +233,7 @@ impl TransferSender {
                 }
             };
             if let Some(hasher) = &mut hasher {
-                hasher.update(chunk.clone()).await.map_err(not_hashed)?;
+                hasher.update(chunk.clone()).await.map_err(hash_error)?;
             }
             len = len.saturating_add(chunk.len() as u64);
             let mut rest = chunk;
@@ -234,13 +241,13 @@ impl TransferSender {
                 let piece = rest.split_to(rest.len().min(CHUNK_BYTES));
                 let seq = self.next_seq()?;
                 encode_chunk(&mut self.out, seq, piece)?;
-                if self.out.len_bytes() >= TOGETHER {
+                if self.out.len_bytes() >= SINGLE_WRITE_BYTES {
                     self.flush().await?;
                 }
             }
         }
         let digest = match hasher {
-            Some(mut hasher) => Some(hasher.finish().await.map_err(not_hashed)?.finalize().into()),
+            Some(mut hasher) => Some(hasher.finish().await.map_err(hash_error)?.finalize().into()),
             None => source.digest(),
         };
         let trailer = Trailer { len, digest };
@@ -252,7 +259,7 @@ impl TransferSender {
     }
 }
 
-fn lost(error: &dyn std::fmt::Display) -> ClusterError {
+fn stream_error(error: &dyn std::fmt::Display) -> ClusterError {
     // The caller adds the peer to the error.
     ClusterError::Wire(WireError::Invalid {
         what: "a transfer's stream",
@@ -264,6 +271,6 @@ pub(super) fn new_hasher() -> BackgroundHasher<Sha256> {
     BackgroundHasher::new(Sha256::new(), |hasher, bytes| hasher.update(bytes))
 }
 
-pub(super) fn not_hashed(error: std::io::Error) -> StoreError {
+pub(super) fn hash_error(error: std::io::Error) -> StoreError {
     StoreError::Failed { what: "hashing a body", source: error.into() }
 }

@@ -9,9 +9,9 @@ use crate::ids::ObjectId;
 use crate::store::{ObjectInfo, StoreError};
 
 /// Maximum payload size in bytes of a request, response or trailer frame.
-pub(crate) const MAX_TALK: usize = 64 << 10;
+pub(crate) const MAX_CONTROL_BYTES: usize = 64 << 10;
 /// Maximum length of an error message.
-const MAX_WORDS: usize = 512;
+const MAX_ERROR_LEN: usize = 512;
 
 /// The first frame on a stream: which transfer the peer requests.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -67,7 +67,7 @@ impl From<StoreError> for TransferAnswer {
 impl TransferAnswer {
     pub(crate) fn failed(why: &dyn std::fmt::Display) -> Self {
         let mut words = why.to_string();
-        words.truncate(words.floor_char_boundary(MAX_WORDS));
+        words.truncate(words.floor_char_boundary(MAX_ERROR_LEN));
         Self::Failed { words }
     }
 
@@ -87,7 +87,7 @@ pub(crate) fn invalid(reason: &dyn std::fmt::Display) -> ClusterError {
     ClusterError::Invalid { what: "a transfer", reason: reason.to_string() }
 }
 
-pub(crate) fn object(id: [u8; 16]) -> ObjectId {
+pub(crate) fn decode_object_id(id: [u8; 16]) -> ObjectId {
     ObjectId::from_bytes(id)
 }
 
@@ -96,7 +96,7 @@ macro_rules! talk {
         /// Writes the message as a frame.
         pub(crate) fn $encode(out: &mut Segments, value: &$type) -> Result<(), ClusterError> {
             let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(value).map_err(|error| invalid(&error))?;
-            if bytes.len() > MAX_TALK {
+            if bytes.len() > MAX_CONTROL_BYTES {
                 return Err(invalid(&"its description is too long"));
             }
             let payload = Bytes::from(bytes.into_vec());

@@ -42,7 +42,7 @@ fn another_version_and_another_process_are_named() {
 
     let db = redb::Database::open(folder.path().join(FILE)).expect("opened");
     let txn = db.begin_write().expect("begun");
-    let mut format = super::super::rows::format();
+    let mut format = super::super::rows::format_id();
     format[4] += 1;
     let row = super::super::rows::sealed(super::super::rows::FORMAT_KEY, &format);
     let table = redb::TableDefinition::<&[u8], &[u8]>::new("meta");

@@ -2,8 +2,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::log::header::{HEADER, SegmentHeader};
-use crate::log::record::{self, EncodedBatch, LAST, RecordKind};
+use crate::log::header::{HEADER_BYTES, SegmentHeader};
+use crate::log::record::{self, EncodedBatch, FLAG_LAST, RecordKind};
 
 /// Three segments with several batches, and the content before and after the last batch.
 fn several() -> (SimulatedDisk, Recovered, Recovered, usize) {
@@ -116,7 +116,10 @@ fn old_records_of_a_recycled_segment_remain_and_are_ignored() {
     drop(log);
     assert_eq!((found.entries.len(), found.torn_bytes), (0, 0));
     let whole = |bytes: &[u8], salt| {
-        (HEADER..bytes.len()).step_by(8).filter_map(|at| record::read(bytes, at, salt)).count()
+        (HEADER_BYTES..bytes.len())
+            .step_by(8)
+            .filter_map(|at| record::read(bytes, at, salt))
+            .count()
     };
     let old: usize = disk
         .names(".log")
@@ -124,7 +127,7 @@ fn old_records_of_a_recycled_segment_remain_and_are_ignored() {
         .map(|name| disk.bytes(name))
         // Headers of entries whose checksum does not fit the salt: old records.
         .map(|bytes| {
-            let marks = (HEADER..bytes.len() - 40)
+            let marks = (HEADER_BYTES..bytes.len() - 40)
                 .step_by(8)
                 .filter(|at| bytes[*at..*at + 5] == [100, 0, 0, 0, 2]);
             marks
@@ -151,7 +154,7 @@ fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
     for (n, (kind, term, index, payload)) in batches.iter().enumerate() {
         frame.begin(77, bytes.len() as u64, n as u64 + 1, chain);
         if n == 0 {
-            frame.plain(RecordKind::Start, 0, *term, *index, &[]);
+            frame.push_metadata(RecordKind::Start, 0, *term, *index, &[]);
         }
         let kind = [
             RecordKind::Start,
@@ -161,7 +164,7 @@ fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
             RecordKind::Truncate,
         ][usize::from(kind % 5)];
         let flags = [0, 0x01, 0x02, 0x08, 0x0c, 0x10][usize::from(term.to_le_bytes()[0] % 6)];
-        frame.plain(kind, LAST | flags, *term, *index, payload);
+        frame.push_metadata(kind, FLAG_LAST | flags, *term, *index, payload);
         chain = frame.chain();
         bytes.extend_from_slice(&frame.heads);
     }
@@ -180,7 +183,7 @@ proptest! {
     ) {
         let mut bytes = bytes;
         if headed {
-            let len = (bytes.len() + HEADER) as u64;
+            let len = (bytes.len() + HEADER_BYTES) as u64;
             let header = SegmentHeader { generation: 1, storage: STORAGE, salt: 0, len, recycled: false };
             bytes.splice(0..0, header.encode());
         }

@@ -8,21 +8,23 @@ use iroh::{Endpoint, SecretKey};
 use straightway_wire::RequestIds;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::wire::{self, JoinReply, WireJoinAnswer, WireJoinRequest, invalid, proof, understood};
+use super::wire::{
+    self, JoinReply, WireJoinAnswer, WireJoinRequest, answer_from_wire, invalid, proof,
+};
 use crate::error::ClusterError;
 use crate::ids::NodeKey;
-use crate::net::close::{CloseCode, GOODBYE};
+use crate::net::close::{CLOSE_TIMEOUT, CloseCode};
 use crate::net::endpoint::{self, JOIN_ALPN, NotDialled, node_key};
-use crate::net::join_service::{AGREEING, JoinAnswer, JoinRefusal, Joiner};
+use crate::net::join_service::{JOIN_COMMIT_TIMEOUT, JoinAnswer, JoinRefusal, Joiner};
 use crate::net::limits::NetLimits;
 use crate::net::ticket::{JoinRole, Ticket};
 
 /// How long a join is retried while members are unreachable or have no leader. They may still be starting or holding an election.
-const INSIST: Duration = Duration::from_secs(10);
+const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a join is retried while members reject connections as overloaded, as happens when many nodes start together.
-const QUEUE: Duration = Duration::from_mins(1);
+const OVERLOADED_TIMEOUT: Duration = Duration::from_mins(1);
 /// The pause between two rounds of requests. It keeps the node within a member's limit for one address ([`NetLimits::joins_each`]).
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Joins a cluster by asking each member listed in `ticket` until one admits this node. Retries for ten seconds if members are unreachable
 /// or have no leader, and for a minute if they are overloaded. `bind` is the local address to connect from, and its port should be 0.
@@ -49,22 +51,22 @@ pub async fn join(
         ClusterError::Unreachable { peer: 0, reason: "the ticket names no members".into() };
     loop {
         let NotJoined { again, error } =
-            match ask_all(&endpoint, secret, ticket, me, &limits, last).await {
+            match request_join_from_any(&endpoint, secret, ticket, me, &limits, last).await {
                 Ok(answered) => {
                     // Close in the background, so that joining does not wait until the peer has received the close.
-                    tokio::spawn(async move { goodbye(&endpoint).await });
-                    return understood(answered);
+                    tokio::spawn(async move { close_endpoint(&endpoint).await });
+                    return answer_from_wire(answered);
                 }
                 Err(not_joined) => not_joined,
             };
         insist = insist.max(again);
         if again.is_zero() || began.elapsed() >= insist {
-            goodbye(&endpoint).await;
+            close_endpoint(&endpoint).await;
             return Err(error);
         }
         tracing::debug!(%error, "no member of the ticket has admitted this node yet; asking again");
         last = error;
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -85,8 +87,8 @@ impl From<NotDialled> for NotJoined {
     fn from(NotDialled { silent, busy, reason, .. }: NotDialled) -> Self {
         // A member that refuses would refuse again; one that is silent may still start.
         let again = match (busy, silent) {
-            (true, _) => QUEUE,
-            (false, true) => INSIST,
+            (true, _) => OVERLOADED_TIMEOUT,
+            (false, true) => UNAVAILABLE_TIMEOUT,
             (false, false) => Duration::ZERO,
         };
         Self { again, error: ClusterError::Unreachable { peer: 0, reason } }
@@ -95,7 +97,7 @@ impl From<NotDialled> for NotJoined {
 
 /// Sends the join request to each member in `ticket` in turn, until one accepts or permanently rejects it. `last` is the error from the
 /// previous attempt.
-async fn ask_all(
+async fn request_join_from_any(
     endpoint: &Endpoint,
     secret: &SecretKey,
     ticket: &Ticket,
@@ -106,13 +108,16 @@ async fn ask_all(
     let key = node_key(secret.public());
     let mut again = Duration::ZERO;
     for member in &ticket.members {
-        let asked = ask(endpoint, member.key, &member.addresses, ticket, me, key, limits);
-        let waited = AGREEING + limits.hello * 2;
+        let asked = request_join(endpoint, member.key, &member.addresses, ticket, me, key, limits);
+        let waited = JOIN_COMMIT_TIMEOUT + limits.hello * 2;
         let not_joined = match timeout(waited, asked).await {
             Ok(Ok(JoinReply::Joined(answered))) => return Ok(answered),
             Ok(Ok(JoinReply::Refused(refusal))) => {
-                let again =
-                    if matches!(refusal, JoinRefusal::NotNow(_)) { INSIST } else { Duration::ZERO };
+                let again = if matches!(refusal, JoinRefusal::NotNow(_)) {
+                    UNAVAILABLE_TIMEOUT
+                } else {
+                    Duration::ZERO
+                };
                 let error = ClusterError::Refused { reason: refusal.to_string() };
                 // Another member may know the ticket already, or reach the leader.
                 if again.is_zero() && refusal != JoinRefusal::Unknown {
@@ -122,7 +127,7 @@ async fn ask_all(
             }
             Ok(Err(not_joined)) => not_joined,
             Err(_) => NotJoined {
-                again: INSIST,
+                again: UNAVAILABLE_TIMEOUT,
                 error: ClusterError::Timeout { what: "joining", waited },
             },
         };
@@ -136,11 +141,11 @@ async fn ask_all(
     Err(NotJoined { again, error: last })
 }
 
-async fn goodbye(endpoint: &Endpoint) {
-    let _ = timeout(GOODBYE, endpoint.close()).await;
+async fn close_endpoint(endpoint: &Endpoint) {
+    let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
 }
 
-async fn ask(
+async fn request_join(
     endpoint: &Endpoint,
     member: NodeKey,
     addresses: &[SocketAddr],
@@ -175,10 +180,10 @@ async fn ask(
     };
     let (mut send, mut receive) = connection.open_bi().await.map_err(|error| lost(&error))?;
     let id = RequestIds::new().map_err(ClusterError::from)?.next_id();
-    wire::ask(&mut send, id, &asked).await.map_err(|error| lost(&error))?;
+    wire::send_request(&mut send, id, &asked).await.map_err(|error| lost(&error))?;
     send.finish().map_err(|error| lost(&error))?;
-    let answer = wire::answer(&mut receive, id, limits.hello).await;
+    let answer = wire::receive_reply(&mut receive, id, limits.hello).await;
     let answer = answer.map_err(|error| lost(&error))?;
-    connection.close(CloseCode::Done.var_int(), b"");
+    connection.close(CloseCode::Done.to_var_int(), b"");
     Ok(answer)
 }

@@ -7,13 +7,14 @@ use data_encoding::HEXLOWER;
 use iroh::endpoint::{Connection, SendStream, VarInt};
 use straightway_wire::RequestId;
 
-use super::wire::{self, JoinReply, WireJoinRequest, answered, invalid, proof};
+use super::wire::{self, JoinReply, WireJoinRequest, answer_to_wire, invalid, proof};
 use crate::error::ClusterError;
 use crate::net::close::CloseCode;
 use crate::net::endpoint::node_key;
 use crate::net::half_open::HandshakePermit;
 use crate::net::join_service::{
-    AGREEING, JoinAnswer, JoinRefusal, JoinRequest, Joiner, MAX_ADDRESSES, MAX_TEXT,
+    JOIN_COMMIT_TIMEOUT, JoinAnswer, JoinRefusal, JoinRequest, Joiner, MAX_ADDRESSES,
+    MAX_TEXT_BYTES,
 };
 use crate::net::refusals::Refusal;
 use crate::net::state::NetworkState;
@@ -28,8 +29,8 @@ pub(crate) async fn serve(
 ) {
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(1));
     let step = shared.limits.hello;
-    let asked = tokio::time::timeout(step, asked(&connection, step)).await;
-    let close = |code: CloseCode| connection.close(code.var_int(), code.to_string().as_bytes());
+    let asked = tokio::time::timeout(step, accept_request(&connection, step)).await;
+    let close = |code: CloseCode| connection.close(code.to_var_int(), code.to_string().as_bytes());
     let (mut send, id, asked) = match asked {
         Ok(Ok(asked)) => asked,
         Ok(Err(error)) => {
@@ -43,19 +44,24 @@ pub(crate) async fn serve(
     };
     // Agreement takes time, so the place among half-open connections is released. `gate.rs` limits how often an address may ask.
     drop(shaking);
-    let answer = match tokio::time::timeout(AGREEING, judge(&shared, &connection, asked)).await {
+    let answer = match tokio::time::timeout(
+        JOIN_COMMIT_TIMEOUT,
+        handle_request(&shared, &connection, asked),
+    )
+    .await
+    {
         Ok(answer) => answer,
         Err(_) => Err(JoinRefusal::NotNow("the cluster took too long to agree".to_owned())),
     };
     let answer = match answer {
-        Ok(answer) => JoinReply::Joined(answered(&answer)),
+        Ok(answer) => JoinReply::Joined(answer_to_wire(&answer)),
         Err(refusal) => {
             shared.refusals.count(Refusal::Ticket, format_args!("{address}: {refusal}"));
             JoinReply::Refused(refusal)
         }
     };
     let send_answer = async {
-        wire::tell(&mut send, id, &answer).await?;
+        wire::send_reply(&mut send, id, &answer).await?;
         send.finish().map_err(|error| invalid(&error))?;
         // Wait until the joiner closes the connection. Closing it here could overtake the answer.
         connection.closed().await;
@@ -66,17 +72,17 @@ pub(crate) async fn serve(
     }
 }
 
-async fn asked(
+async fn accept_request(
     connection: &Connection,
     step: Duration,
 ) -> Result<(SendStream, RequestId, WireJoinRequest), ClusterError> {
     let (send, mut receive) = connection.accept_bi().await.map_err(|error| invalid(&error))?;
-    let (id, asked) = wire::asked(&mut receive, step).await?;
+    let (id, asked) = wire::receive_request(&mut receive, step).await?;
     Ok((send, id, asked))
 }
 
 /// Validates a join request and its proof of holding a ticket, then passes the request to the join service.
-async fn judge(
+async fn handle_request(
     shared: &NetworkState,
     connection: &Connection,
     asked: WireJoinRequest,
@@ -103,14 +109,14 @@ async fn judge(
     if service.now_ms() >= grant.expires_ms {
         return Err(JoinRefusal::Expired);
     }
-    let node = joiner(asked)?;
+    let node = parse_joiner(asked)?;
     service.join(JoinRequest { ticket, role, key, node }).await
 }
 
-fn joiner(asked: WireJoinRequest) -> Result<Joiner, JoinRefusal> {
+fn parse_joiner(asked: WireJoinRequest) -> Result<Joiner, JoinRefusal> {
     let WireJoinRequest { storage, name, addresses, mesh, http, .. } = asked;
     let bad = |what: &str| JoinRefusal::Invalid(what.to_owned());
-    let plain = |text: &str| text.len() <= MAX_TEXT && !text.chars().any(char::is_control);
+    let plain = |text: &str| text.len() <= MAX_TEXT_BYTES && !text.chars().any(char::is_control);
     if !plain(&name) || !plain(&http) {
         return Err(bad("its name or URL is too long, or holds control characters"));
     }

@@ -15,8 +15,8 @@ use straightway_wire::{
 
 use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId};
-use crate::net::endpoint::exported;
-use crate::net::join_service::{AGREEING, JoinAnswer, JoinRefusal};
+use crate::net::endpoint::export_key;
+use crate::net::join_service::{JOIN_COMMIT_TIMEOUT, JoinAnswer, JoinRefusal};
 use crate::net::members::{MemberAddress, WrittenMember};
 use crate::net::ticket::{JoinRole, TicketId};
 
@@ -64,7 +64,7 @@ pub(super) fn proof(
     role: JoinRole,
     key: NodeKey,
 ) -> Option<blake3::Hash> {
-    let material = exported(connection, LABEL, &ticket.0)?;
+    let material = export_key(connection, LABEL, &ticket.0)?;
     let mut mac = blake3::Hasher::new_keyed(verifier);
     mac.update(&material).update(&[u8::from(role == JoinRole::Voter)]).update(&key.0);
     Some(mac.finalize())
@@ -75,7 +75,7 @@ pub(super) fn invalid(reason: &dyn fmt::Display) -> ClusterError {
 }
 
 /// Sends a request with an id that the answer must repeat.
-pub(super) async fn ask(
+pub(super) async fn send_request(
     stream: &mut SendStream,
     id: RequestId,
     asked: &WireJoinRequest,
@@ -88,7 +88,7 @@ pub(super) async fn ask(
 }
 
 /// Sends the response to the join request `id`.
-pub(super) async fn tell(
+pub(super) async fn send_reply(
     stream: &mut SendStream,
     id: RequestId,
     answer: &JoinReply,
@@ -115,7 +115,7 @@ async fn write(
 }
 
 /// Receives the joiner's request and its id.
-pub(super) async fn asked(
+pub(super) async fn receive_request(
     stream: &mut RecvStream,
     step: Duration,
 ) -> Result<(RequestId, WireJoinRequest), ClusterError> {
@@ -129,12 +129,13 @@ pub(super) async fn asked(
 }
 
 /// Waits for the response to the join request with the given ID. The wait can last until the cluster has committed the join.
-pub(super) async fn answer(
+pub(super) async fn receive_reply(
     stream: &mut RecvStream,
     id: RequestId,
     step: Duration,
 ) -> Result<JoinReply, ClusterError> {
-    let (found, payload) = read(stream, MessageType::Response, step, AGREEING + step).await?;
+    let (found, payload) =
+        read(stream, MessageType::Response, step, JOIN_COMMIT_TIMEOUT + step).await?;
     if found != id {
         return Err(invalid(&"an answer to another request"));
     }
@@ -168,7 +169,7 @@ fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClusterError> {
     serde_json::from_slice(bytes).map_err(|error| invalid(&error))
 }
 
-pub(super) fn answered(answer: &JoinAnswer) -> WireJoinAnswer {
+pub(super) fn answer_to_wire(answer: &JoinAnswer) -> WireJoinAnswer {
     WireJoinAnswer {
         cluster: answer.cluster.to_string(),
         raft_id: answer.raft_id,
@@ -176,7 +177,7 @@ pub(super) fn answered(answer: &JoinAnswer) -> WireJoinAnswer {
     }
 }
 
-pub(super) fn understood(answered: WireJoinAnswer) -> Result<JoinAnswer, ClusterError> {
+pub(super) fn answer_from_wire(answered: WireJoinAnswer) -> Result<JoinAnswer, ClusterError> {
     let member = |member| MemberAddress::try_from(member).map_err(|error| invalid(&error));
     Ok(JoinAnswer {
         cluster: answered.cluster.parse().map_err(|error| invalid(&error))?,

@@ -80,7 +80,7 @@ proptest! {
     #[test]
     fn a_ticket_round_trips_as_text(ticket in tickets()) {
         let text = ticket.to_string();
-        prop_assert!(text.len() <= MAX_TEXT, "{}", text.len());
+        prop_assert!(text.len() <= MAX_TEXT_BYTES, "{}", text.len());
         prop_assert_eq!(text.parse::<Ticket>(), Ok(ticket));
     }
 

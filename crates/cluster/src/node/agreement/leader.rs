@@ -15,16 +15,16 @@ use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 use crate::node::threads::health::Health;
 use crate::node::threads::inbox::{DriverInput, InboxSender, ReplySender};
-use crate::node::threads::pending::{PendingCommands, SettledCommand, as_soft};
+use crate::node::threads::pending::{PendingCommands, SettledCommand, to_soft_purge_id};
 use crate::node::threads::progress::RaftProgress;
 
 /// The timeout for committing and applying a proposal, and separately for confirming a purge.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
+pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The retry interval for a proposal that has no outcome yet. The state machine deduplicates by request ID, so the change takes effect only
 /// once.
-const AGAIN: Duration = Duration::from_millis(500);
+const REPROPOSE_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause between two attempts while the leader is unknown or refuses.
-const PAUSE: Duration = Duration::from_millis(25);
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 
 /// Sends requests to the leader. If this node leads, Raft's thread answers directly.
 pub(crate) struct LeaderClient {
@@ -62,45 +62,45 @@ impl LeaderClient {
     }
 
     /// Whether this member leads.
-    pub(crate) fn is_self(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.progress.leadership().leader == self.peers.id
     }
 
     /// Proposes `op` to the leader and waits until it is applied on this node.
     ///
     /// If the future is dropped, the change happens once or not at all.
-    pub(crate) async fn change(&self, op: Op) -> Result<SettledCommand, ClusterError> {
-        self.change_with(op, &[]).await
+    pub(crate) async fn propose(&self, op: Op) -> Result<SettledCommand, ClusterError> {
+        self.propose_with_attachment(op, &[]).await
     }
 
     /// Proposes `op` and waits until it is applied on this node. A non-empty `attachment` is stored in the same log entry as application
     /// data.
-    pub(crate) async fn change_with(
+    pub(crate) async fn propose_with_attachment(
         &self,
         op: Op,
         attachment: &[u8],
     ) -> Result<SettledCommand, ClusterError> {
-        self.change_as(op, attachment, |request| request).await
+        self.propose_and_wait(op, attachment, |request| request).await
     }
 
     /// Proposes `op` as a soft purge, which marks cached data as stale, and waits until it is applied on this node. The state machine
     /// rejects the command by design, so stored objects are unaffected.
-    pub(crate) async fn change_softly(&self, op: Op) -> Result<SettledCommand, ClusterError> {
-        self.change_as(op, &[], as_soft).await
+    pub(crate) async fn propose_soft_purge(&self, op: Op) -> Result<SettledCommand, ClusterError> {
+        self.propose_and_wait(op, &[], to_soft_purge_id).await
     }
 
-    async fn change_as(
+    async fn propose_and_wait(
         &self,
         op: Op,
         attachment: &[u8],
         named: fn(RequestId) -> RequestId,
     ) -> Result<SettledCommand, ClusterError> {
-        let (request, settled) = self.pending.begin()?;
+        let (request, settled) = self.pending.register()?;
         let _forget = GiveUp { pending: &self.pending, request };
         let request = named(request);
         let command = encode(&Command { request, op }, attachment)?;
         let mut settled = settled;
-        let deadline = Instant::now() + DEADLINE;
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         let mut leaders = self.progress.watch();
         let mut sent = false;
         while Instant::now() < deadline {
@@ -114,24 +114,24 @@ impl LeaderClient {
                 Err(error) => {
                     tracing::debug!(%error, leader, "a change could not be proposed; trying again");
                     // Try again with a new leader, or with the same one after a pause.
-                    let _ = timeout(PAUSE, leaders.changed()).await;
+                    let _ = timeout(RETRY_DELAY, leaders.changed()).await;
                     if let Ok(settled) = settled.try_recv() {
                         return Ok(settled);
                     }
                     continue;
                 }
             }
-            let again = (Instant::now() + AGAIN).min(deadline);
+            let again = (Instant::now() + REPROPOSE_INTERVAL).min(deadline);
             tokio::select! {
-                result = &mut settled => return result.map_err(|_| self.health.stopped()),
+                result = &mut settled => return result.map_err(|_| self.health.stopped_error()),
                 _ = leaders.changed() => {}
                 () = tokio::time::sleep_until(again) => {}
             }
         }
         if sent {
-            Err(ClusterError::Timeout { what: "a change", waited: DEADLINE })
+            Err(ClusterError::Timeout { what: "a change", waited: PROPOSAL_TIMEOUT })
         } else {
-            Err(ClusterError::NoQuorum { waited: DEADLINE })
+            Err(ClusterError::NoQuorum { waited: PROPOSAL_TIMEOUT })
         }
     }
 
@@ -142,7 +142,7 @@ impl LeaderClient {
         if leader == self.id() {
             return self.ask_driver(|answer| DriverInput::Propose(command, answer)).await;
         }
-        self.peers.call(leader, methods::PROPOSE, command, AGAIN).await.map(drop)
+        self.peers.call(leader, methods::PROPOSE, command, REPROPOSE_INTERVAL).await.map(drop)
     }
 
     /// Sends a request to this node's Raft thread and waits for the response.
@@ -158,12 +158,12 @@ impl LeaderClient {
                 Err(ClusterError::Refused { reason: format!("{} leads", Leader(leader)) })
             }
             Ok(Err(NotProposed::Busy)) => Err(ClusterError::Busy { what: "the leader's log" }),
-            Err(_) => Err(self.health.stopped()),
+            Err(_) => Err(self.health.stopped_error()),
         }
     }
 
     /// Asks the leader for the index that a linearizable read must wait for, then waits until it is applied here.
-    pub(crate) async fn barrier(&self, patience: Duration) -> Result<u64, ClusterError> {
+    pub(crate) async fn read_barrier(&self, patience: Duration) -> Result<u64, ClusterError> {
         let deadline = Instant::now() + patience;
         loop {
             self.health.check()?;
@@ -181,36 +181,36 @@ impl LeaderClient {
             };
             match timeout_at(deadline, asked).await {
                 Ok(Ok(index)) => {
-                    self.applied(index, deadline).await?;
+                    self.wait_applied(index, deadline).await?;
                     return Ok(index);
                 }
                 Ok(Err(ClusterError::Stopped { reason })) => {
                     return Err(ClusterError::Stopped { reason });
                 }
-                Ok(Err(_)) if Instant::now() + PAUSE < deadline => sleep(PAUSE).await,
+                Ok(Err(_)) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
                 _ => return Err(ClusterError::NoQuorum { waited: patience }),
             }
         }
     }
 
     /// Waits until the state machine of this node has everything through `index`.
-    async fn applied(&self, index: u64, deadline: Instant) -> Result<(), ClusterError> {
+    async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ClusterError> {
         let mut applied = self.peers.catalogue.applied_watch();
         let begun = Instant::now();
         let waited = tokio::select! {
             waited = timeout_at(deadline, applied.wait_for(|now| *now >= index)) => waited,
-            _ = self.health.end_reason() => return Err(self.health.stopped()),
+            _ = self.health.end_reason() => return Err(self.health.stopped_error()),
         };
         match waited {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(self.health.stopped()),
+            Ok(Err(_)) => Err(self.health.stopped_error()),
             Err(_) => Err(ClusterError::NoQuorum { waited: begun.elapsed() }),
         }
     }
 
     /// Waits until no member can serve the objects that the command at `index` removed.
-    pub(crate) async fn released(&self, index: u64) -> Result<(), ClusterError> {
-        let deadline = Instant::now() + DEADLINE;
+    pub(crate) async fn wait_released(&self, index: u64) -> Result<(), ClusterError> {
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         loop {
             self.health.check()?;
             let leader = self.progress.leadership().leader;
@@ -220,7 +220,7 @@ impl LeaderClient {
                 } else if leader == 0 {
                     Err(ClusterError::NoQuorum { waited: Duration::ZERO })
                 } else {
-                    self.released_by(leader, index).await
+                    self.wait_released_by(leader, index).await
                 }
             };
             match timeout_at(deadline, asked).await {
@@ -228,21 +228,23 @@ impl LeaderClient {
                 Ok(Err(ClusterError::Stopped { reason })) => {
                     return Err(ClusterError::Stopped { reason });
                 }
-                Ok(Err(_)) if Instant::now() + PAUSE < deadline => sleep(PAUSE).await,
-                _ => return Err(ClusterError::Timeout { what: "a purge", waited: DEADLINE }),
+                Ok(Err(_)) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
+                _ => {
+                    return Err(ClusterError::Timeout { what: "a purge", waited: PROPOSAL_TIMEOUT });
+                }
             }
         }
     }
 
     /// Waits for `leader` to confirm that no member can still serve the objects removed up to `index`. All local waiters share one RPC,
     /// because a confirmation covers earlier indexes too. One RPC per waiter would exhaust the leader's concurrency limit for this node.
-    async fn released_by(&self, leader: RaftId, index: u64) -> Result<(), ClusterError> {
+    async fn wait_released_by(&self, leader: RaftId, index: u64) -> Result<(), ClusterError> {
         self.releases.wanted.fetch_max(index, Ordering::Relaxed);
         let mut confirmed = self.releases.confirmed.lock().await;
         if *confirmed < index {
             let through = self.releases.wanted.load(Ordering::Relaxed);
             let payload = methods::encode_index(through);
-            self.peers.call(leader, methods::RELEASE, payload, DEADLINE).await?;
+            self.peers.call(leader, methods::RELEASE, payload, PROPOSAL_TIMEOUT).await?;
             *confirmed = through;
         }
         Ok(())
@@ -257,7 +259,7 @@ pub(crate) fn encode(command: &Command, attachment: &[u8]) -> Result<Bytes, Clus
 }
 
 /// The error for a change that the state machine refused.
-pub(crate) fn refused(outcome: &Outcome) -> ClusterError {
+pub(crate) fn refusal_error(outcome: &Outcome) -> ClusterError {
     let reason = match outcome {
         Outcome::Refused(refusal) => refusal.to_string(),
         other => format!("an outcome that does not belong to the command ({other:?})"),
@@ -284,6 +286,6 @@ struct GiveUp<'a> {
 
 impl Drop for GiveUp<'_> {
     fn drop(&mut self) {
-        self.pending.give_up(self.request);
+        self.pending.unregister(self.request);
     }
 }

@@ -10,23 +10,23 @@ use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::methods;
 use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::lease::ServeLease;
-use crate::timer::next_period;
+use crate::timer::sleep_until_next_period;
 
 /// The timeout of a lease request. A later response would leave too little of the lease. Requests may overlap, because latency between
 /// members can be high.
-const PATIENCE: Duration = LENGTH.saturating_sub(ASK_EVERY);
+const LEASE_REQUEST_TIMEOUT: Duration = LENGTH.saturating_sub(ASK_EVERY);
 /// Maximum number of concurrent lease requests.
-const ASKS: usize = 3;
+const MAX_CONCURRENT_REQUESTS: usize = 3;
 
 /// Periodically renews the lease that lets this member serve reads locally, until the node stops.
-pub(crate) async fn ask(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
+pub(crate) async fn renew_periodically(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     let Some(mut leaders) = client.upgrade().map(|client| client.progress.watch()) else { return };
     // The first request does not wait.
     leaders.mark_changed();
     let mut asks = JoinSet::new();
     loop {
         tokio::select! {
-            () = next_period(ASK_EVERY) => {}
+            () = sleep_until_next_period(ASK_EVERY) => {}
             // Ask the new leader at once.
             changed = leaders.changed() => match changed {
                 Ok(()) => asks.abort_all(),
@@ -40,26 +40,33 @@ pub(crate) async fn ask(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
         }
         let Some(client) = client.upgrade() else { return };
         let leader = leaders.borrow_and_update().leader;
-        if leader != 0 && asks.len() < ASKS {
+        if leader != 0 && asks.len() < MAX_CONCURRENT_REQUESTS {
             let lease = lease.clone();
-            asks.spawn(async move { once(&client, &lease, leader).await });
+            asks.spawn(async move { renew_once(&client, &lease, leader).await });
         }
     }
 }
 
-async fn once(client: &LeaderClient, lease: &ServeLease, leader: u64) -> Result<(), ClusterError> {
+async fn renew_once(
+    client: &LeaderClient,
+    lease: &ServeLease,
+    leader: u64,
+) -> Result<(), ClusterError> {
     let ask = lease.holder.lock().ask(boot_clock());
     let asked = async {
         if leader == client.id() {
             client.ask_driver(|answer| DriverInput::Ask(leader, ask, answer)).await
         } else {
-            let answer = client.peers.call(leader, methods::LEASE, encode(&ask), PATIENCE).await?;
+            let answer = client
+                .peers
+                .call(leader, methods::LEASE, encode(&ask), LEASE_REQUEST_TIMEOUT)
+                .await?;
             Grant::decode(&answer)
         }
     };
-    let grant = tokio::time::timeout(PATIENCE, asked)
-        .await
-        .map_err(|_| ClusterError::Timeout { what: "a serve lease", waited: PATIENCE })??;
+    let grant = tokio::time::timeout(LEASE_REQUEST_TIMEOUT, asked).await.map_err(|_| {
+        ClusterError::Timeout { what: "a serve lease", waited: LEASE_REQUEST_TIMEOUT }
+    })??;
     lease.holder.lock().granted(&grant, boot_clock());
     Ok(())
 }
@@ -69,16 +76,17 @@ fn encode(ask: &Ask) -> bytes::Bytes {
 }
 
 /// Sends the applied index to the leader after each removal, so that the leader can acknowledge purges early. Runs until the node stops.
-pub(crate) async fn report(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
+pub(crate) async fn report_applied(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     loop {
-        lease.removal().await;
+        lease.wait_for_removal().await;
         let Some(client) = client.upgrade() else { return };
         let leader = client.progress.leadership().leader;
         let applied = client.peers.catalogue.applied().index;
         if leader != 0 && leader != client.id() {
             // If this fails, the next request for a lease reports the same index.
             let payload = methods::encode_index(applied);
-            let _ = client.peers.call(leader, methods::APPLIED, payload, PATIENCE).await;
+            let _ =
+                client.peers.call(leader, methods::APPLIED, payload, LEASE_REQUEST_TIMEOUT).await;
         }
     }
 }

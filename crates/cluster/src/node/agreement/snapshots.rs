@@ -36,8 +36,8 @@ impl SnapshotStore for SnapshotProvider {
         Box::pin(async move {
             let writer = tokio::task::spawn_blocking(move || freeze(&tasks))
                 .await
-                .map_err(|error| failed("freezing the catalogue", error))?
-                .map_err(|error| failed("freezing the catalogue", error))?;
+                .map_err(|error| store_error("freezing the catalogue", error))?
+                .map_err(|error| store_error("freezing the catalogue", error))?;
             let mark = writer.mark();
             if mark.index < index {
                 // The offer was made when `index` was applied. After a restart, this node may be behind it.
@@ -49,7 +49,7 @@ impl SnapshotStore for SnapshotProvider {
     }
 }
 
-fn failed(
+fn store_error(
     what: &'static str,
     error: impl Into<Box<dyn std::error::Error + Send + Sync>>,
 ) -> StoreError {
@@ -75,8 +75,8 @@ impl ChunkSource for Chunks {
                 (writer, chunk)
             });
             let (writer, chunk) =
-                read.await.map_err(|error| failed("reading a snapshot", error))?;
-            let chunk = chunk.map_err(|error| failed("reading a snapshot", error))?;
+                read.await.map_err(|error| store_error("reading a snapshot", error))?;
+            let chunk = chunk.map_err(|error| store_error("reading a snapshot", error))?;
             if chunk.is_some() {
                 self.0 = Some(writer);
             }
@@ -114,7 +114,7 @@ pub(crate) async fn fetch(fetcher: Weak<SnapshotFetcher>, message: Message) {
     };
     // There is one fetch at a time, so there will be room.
     let mut input = DriverInput::Snapshot(Box::new((message, verified)));
-    while let Err(back) = fetcher.letterbox.offer(input) {
+    while let Err(back) = fetcher.letterbox.try_put(input) {
         let Some(back) = back else { return };
         input = back;
         tokio::time::sleep(TICK).await;

@@ -60,14 +60,14 @@ impl GreetingRound {
     }
 
     /// Returns the host names of the peers whose cluster secret differs from this node's.
-    pub(super) fn strangers(&self) -> Vec<String> {
+    pub(super) fn names_with_other_secret(&self) -> Vec<String> {
         let strangers =
             self.0.iter().filter(|(_, found)| matches!(found, NameStatus::OtherSecret { .. }));
         strangers.map(|(name, _)| name.to_string()).collect()
     }
 
     /// Returns a warning message for each peer that has a different cluster secret or belongs to a different cluster.
-    pub(super) fn outsiders(&self, local_cluster: ClusterId) -> Vec<String> {
+    pub(super) fn mismatch_warnings(&self, local_cluster: ClusterId) -> Vec<String> {
         let outsiders = self.0.iter().filter_map(|(name, found)| match found {
 NameStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret; give all nodes the same --cluster-secret-file")),
 NameStatus::Node(Announcement { stage: JoinStage::Member { cluster, .. }, .. }) if *cluster != local_cluster.0 => {
@@ -79,7 +79,7 @@ _ => None,
     }
 
     /// Formats a log message that lists each host whose discovery handshake failed, with the reason.
-    pub(super) fn failures(&self) -> String {
+    pub(super) fn describe_failures(&self) -> String {
         let failures = self.0.iter().filter_map(|(name, found)| match found {
             NameStatus::Node(_) => None,
             NameStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret")),

@@ -22,12 +22,13 @@ pub(super) enum DiscoveryStep {
     GiveUp,
 }
 
-const NO_NAME: &str =
+const NO_LOCAL_NAME_MESSAGE: &str =
     "exactly one name of --cluster-peers must lead to this node's --cluster-listen";
-const TWO_CLUSTERS: &str =
+const TWO_CLUSTERS_MESSAGE: &str =
     "the names of --cluster-peers lead to different clusters; list the nodes of one";
-const NO_MAJORITY: &str = "the cluster admits this node once a majority of its members has started";
-const NOT_ALL: &str = "no member answers, and a new cluster is founded only when each name of --cluster-peers leads to a node of its own";
+const NO_MAJORITY_MESSAGE: &str =
+    "the cluster admits this node once a majority of its members has started";
+const MISSING_PEERS_MESSAGE: &str = "no member answers, and a new cluster is founded only when each name of --cluster-peers leads to a node of its own";
 
 /// Decides what the local node does next, given the handshake results for the whole peer list in `round`.
 pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> DiscoveryStep {
@@ -35,7 +36,7 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
         return DiscoveryStep::GiveUp;
     }
     if round.name_of(local_key).is_none() {
-        return DiscoveryStep::Wait(NO_NAME);
+        return DiscoveryStep::Wait(NO_LOCAL_NAME_MESSAGE);
     }
     let mut found = None;
     let mut admitting = Vec::new();
@@ -45,7 +46,7 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
         match node.stage {
             JoinStage::Member { cluster, admits } => {
                 if *found.get_or_insert(cluster) != cluster {
-                    return DiscoveryStep::Wait(TWO_CLUSTERS);
+                    return DiscoveryStep::Wait(TWO_CLUSTERS_MESSAGE);
                 }
                 if admits && admitting.len() < MAX_MEMBERS {
                     let addresses = node.addresses.iter().copied().take(MAX_ADDRESSES).collect();
@@ -60,9 +61,9 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
     }
     let founder = candidates.iter().max().filter(|_| candidates.len() == round.0.len());
     match (found, founder) {
-        (Some(_), _) if admitting.is_empty() => DiscoveryStep::Wait(NO_MAJORITY),
+        (Some(_), _) if admitting.is_empty() => DiscoveryStep::Wait(NO_MAJORITY_MESSAGE),
         (Some(cluster), _) => DiscoveryStep::Join(ClusterId(cluster), admitting),
-        (None, None) => DiscoveryStep::Wait(NOT_ALL),
+        (None, None) => DiscoveryStep::Wait(MISSING_PEERS_MESSAGE),
         (None, Some(_)) if votes == round.0.len() => DiscoveryStep::Found,
         (None, Some((_, founder))) => DiscoveryStep::Vote(*founder),
     }
@@ -75,7 +76,7 @@ fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
         .0
         .iter()
         .any(|(_, found)| matches!(found, NameStatus::OtherSecret { is_member: true }));
-    (by_member || round.strangers().len() + 1 >= round.0.len())
+    (by_member || round.names_with_other_secret().len() + 1 >= round.0.len())
         && round.nodes().all(|(_, node)| node.key == *local_key)
 }
 
@@ -113,15 +114,18 @@ mod tests {
             ([new(1), new(2), new(3)], DiscoveryStep::Found),
             ([new(1), new(2), undecided(3, 0)], DiscoveryStep::Vote([3; 32])),
             ([new(1), undecided(2, 5), new(3)], DiscoveryStep::Vote([2; 32])),
-            ([new(1), new(2), silent()], DiscoveryStep::Wait(NOT_ALL)),
-            ([new(1), new(2), new(2)], DiscoveryStep::Wait(NOT_ALL)),
-            ([new(1), new(1), new(1)], DiscoveryStep::Wait(NO_NAME)),
-            ([silent(), member(2, 7, true), silent()], DiscoveryStep::Wait(NO_NAME)),
-            ([new(1), new(2), member(3, 7, false)], DiscoveryStep::Wait(NO_MAJORITY)),
-            ([new(1), member(2, 7, true), member(3, 8, true)], DiscoveryStep::Wait(TWO_CLUSTERS)),
+            ([new(1), new(2), silent()], DiscoveryStep::Wait(MISSING_PEERS_MESSAGE)),
+            ([new(1), new(2), new(2)], DiscoveryStep::Wait(MISSING_PEERS_MESSAGE)),
+            ([new(1), new(1), new(1)], DiscoveryStep::Wait(NO_LOCAL_NAME_MESSAGE)),
+            ([silent(), member(2, 7, true), silent()], DiscoveryStep::Wait(NO_LOCAL_NAME_MESSAGE)),
+            ([new(1), new(2), member(3, 7, false)], DiscoveryStep::Wait(NO_MAJORITY_MESSAGE)),
+            (
+                [new(1), member(2, 7, true), member(3, 8, true)],
+                DiscoveryStep::Wait(TWO_CLUSTERS_MESSAGE),
+            ),
             ([new(1), member(2, 7, true), silent()], join()),
             ([new(1), member(2, 7, true), stranger(true)], join()),
-            ([new(1), stranger(false), silent()], DiscoveryStep::Wait(NOT_ALL)),
+            ([new(1), stranger(false), silent()], DiscoveryStep::Wait(MISSING_PEERS_MESSAGE)),
             ([new(1), stranger(false), stranger(false)], DiscoveryStep::GiveUp),
             ([silent(), stranger(true), silent()], DiscoveryStep::GiveUp),
         ] {

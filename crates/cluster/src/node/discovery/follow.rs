@@ -16,91 +16,105 @@ use crate::node::cluster::{Cluster, Node};
 use crate::node::peers::directory::peer_name_of;
 
 /// The delay between two rounds of discovery handshakes.
-const PAUSE: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Every Nth discovery round contacts the whole peer list, even if no member is missing.
-const FULL_ROUND: u64 = 30;
+const FULL_ROUND_EVERY: u64 = 30;
 /// Number of consecutive discovery rounds that the previous owner of this node's host name must miss before it is removed. One round is not
 /// enough, because this node may still be connecting.
-const SILENT_ROUNDS: u32 = 4;
+const MAX_SILENT_ROUNDS: u32 = 4;
 /// The suffix on a host name that a node is still taking over from a lost member. If that node is lost too, the suffix tells its
 /// replacement to remove both members.
-const CLAIMED: char = '?';
+const TAKEOVER_SUFFIX: char = '?';
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Contacts missing peers and registers this member's host name from the peer list, until the member is dropped.
-pub(super) async fn follow(greeter: Arc<Greeter>) {
+pub(super) async fn track_peers(greeter: Arc<Greeter>) {
     let mut silent_rounds = 0;
     let mut outsiders = Vec::new();
     for count in 0_u64.. {
         let Some(node) = greeter.node.upgrade() else { return };
         let mut names = greeter.list.names.clone();
 
-        let is_full = count.is_multiple_of(FULL_ROUND)
+        let is_full = count.is_multiple_of(FULL_ROUND_EVERY)
             || lacks_name(&node)
             || !Cluster(node.clone()).may_serve();
         names.retain(|name| {
-            is_full || !holders(&node, name).iter().any(|member| node.peers.is_connected(member.id))
+            is_full
+                || !members_with_name(&node, name)
+                    .iter()
+                    .any(|member| node.peers.is_connected(member.id))
         });
         drop(node);
-        let round = greeter.round(names).await;
+        let round = greeter.greet_all(names).await;
         if is_full && let Some(node) = greeter.node.upgrade() {
-            let before = std::mem::replace(&mut outsiders, round.outsiders(node.admission.cluster));
+            let before =
+                std::mem::replace(&mut outsiders, round.mismatch_warnings(node.admission.cluster));
             for outsider in outsiders.iter().filter(|outsider| !before.contains(outsider)) {
                 tracing::warn!("{outsider}");
             }
-            silent_rounds = match own_name(&node, &round) {
-                Some(name) => take_name(&node, name, &round, silent_rounds).await,
+            silent_rounds = match find_local_name(&node, &round) {
+                Some(name) => register_name(&node, name, &round, silent_rounds).await,
                 None => 0,
             };
         }
-        sleep(PAUSE).await;
+        sleep(ROUND_INTERVAL).await;
     }
 }
 
 /// Whether this member still has to register its host name from the peer list. Always `false` for a member that joined as a learner.
 pub(super) fn lacks_name(node: &Node) -> bool {
-    owned_name(node).is_none() && !node.peers.is_learner(node.peers.id)
+    registered_name(node).is_none() && !node.peers.is_learner(node.peers.id)
 }
 
-fn owned_name(node: &Node) -> Option<String> {
+fn registered_name(node: &Node) -> Option<String> {
     peer_name_of(&*node.peers.catalogue.member(node.peers.id)?)
-        .filter(|name| !name.ends_with(CLAIMED))
+        .filter(|name| !name.ends_with(TAKEOVER_SUFFIX))
         .map(str::to_owned)
 }
 
 /// Returns the members that have registered the host name `name` or are taking it over.
-fn holders(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
+fn members_with_name(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
     let name = name.to_string();
     let mut members = node.peers.catalogue.members();
     members.retain(|member| {
-        peer_name_of(member).is_some_and(|recorded| recorded.trim_end_matches(CLAIMED) == name)
+        peer_name_of(member)
+            .is_some_and(|recorded| recorded.trim_end_matches(TAKEOVER_SUFFIX) == name)
     });
     members
 }
 
 /// Finds this node's name in the peer list. If the list contains the node's host name, as for a Kubernetes pod, only that name counts. Any
 /// other name that reaches the node is then a stale DNS record.
-fn own_name<'a>(node: &Node, round: &'a GreetingRound) -> Option<&'a PeerName> {
-    let is_listed = round.0.iter().any(|(name, _)| name.is_of(&node.name));
-    round.name_of(&node.admission.key.0).filter(|name| !is_listed || name.is_of(&node.name))
+fn find_local_name<'a>(node: &Node, round: &'a GreetingRound) -> Option<&'a PeerName> {
+    let is_listed = round.0.iter().any(|(name, _)| name.matches_host(&node.name));
+    round.name_of(&node.admission.key.0).filter(|name| !is_listed || name.matches_host(&node.name))
 }
 
 /// Registers `name` for this node, first removing previous owners that have been unreachable for long enough. Returns the updated
 /// `silent_rounds`, the number of consecutive rounds without a response from them.
-async fn take_name(node: &Node, name: &PeerName, round: &GreetingRound, silent_rounds: u32) -> u32 {
-    if owned_name(node) == Some(name.to_string())
-        || node.leader.barrier(BARRIER_TIMEOUT).await.is_err()
+async fn register_name(
+    node: &Node,
+    name: &PeerName,
+    round: &GreetingRound,
+    silent_rounds: u32,
+) -> u32 {
+    if registered_name(node) == Some(name.to_string())
+        || node.leader.read_barrier(BARRIER_TIMEOUT).await.is_err()
     {
         return 0;
     }
-    let predecessors = if owned_name(node).is_none() { holders(node, name) } else { Vec::new() };
+    let predecessors =
+        if registered_name(node).is_none() { members_with_name(node, name) } else { Vec::new() };
     for member in predecessors.iter().filter(|member| member.id < node.peers.id) {
-        *node.peers.own_name.lock() = Some(format!("{name}{CLAIMED}"));
+        *node.peers.own_name.lock() = Some(format!("{name}{TAKEOVER_SUFFIX}"));
         let has_greeted = round.nodes().any(|(_, other)| other.key == member.key.0);
-        if has_greeted || node.peers.is_connected(member.id) || node.peers.mesh.answers(member.id) {
+        if has_greeted
+            || node.peers.is_connected(member.id)
+            || node.peers.mesh.is_reachable(member.id)
+        {
             return 0;
         }
-        if silent_rounds + 1 < SILENT_ROUNDS {
+        if silent_rounds + 1 < MAX_SILENT_ROUNDS {
             return silent_rounds + 1;
         }
         if let Err(error) = node.membership.remove(member.id).await {

@@ -20,9 +20,9 @@ use crate::node::cluster::{Cluster, Node};
 use crate::node::later::DeferredWeak;
 
 /// The timeout of one discovery handshake, including the time to connect.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay after `accept` fails, for example because no file descriptor is free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Starts and accepts discovery handshakes, in which nodes prove that they know the cluster secret.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ pub(super) struct Greeter {
 
 impl Greeter {
     /// Runs a discovery handshake with each of `names` concurrently.
-    pub(super) async fn round(self: &Arc<Self>, names: Vec<PeerName>) -> GreetingRound {
+    pub(super) async fn greet_all(self: &Arc<Self>, names: Vec<PeerName>) -> GreetingRound {
         let find = |name| {
             let greeter = Arc::clone(self);
             async move {
-                let found = greeter.find(&name).await;
+                let found = greeter.resolve_and_greet(&name).await;
                 (name, found)
             }
         };
@@ -50,7 +50,7 @@ impl Greeter {
         GreetingRound(found)
     }
 
-    async fn find(&self, name: &PeerName) -> NameStatus {
+    async fn resolve_and_greet(&self, name: &PeerName) -> NameStatus {
         let mut addresses = match name.resolve().await {
             Ok(addresses) => addresses,
             Err(error) => return NameStatus::Nothing(format!("is not in DNS ({error})")),
@@ -94,9 +94,9 @@ impl Greeter {
             )
             .await
         };
-        let greeted = timeout(TIMEOUT, greeting).await??;
+        let greeted = timeout(HANDSHAKE_TIMEOUT, greeting).await??;
         if let GreetingOutcome::Proved(other) = &greeted {
-            self.hint(other);
+            self.hint_addresses(other);
         }
         Ok(greeted)
     }
@@ -108,15 +108,15 @@ impl Greeter {
         let refusals = Arc::new(RefusalCounters::default());
         loop {
             let Ok((stream, from)) = listener.accept().await else {
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
-            let Some(place) = half_open.enter(from.ip()) else { continue };
+            let Some(place) = half_open.try_acquire(from.ip()) else { continue };
             let greeter = Arc::clone(&self);
             let refusals = Arc::clone(&refusals);
             tokio::spawn(async move {
                 match greeter.answer(stream).await {
-                    Ok(GreetingOutcome::Proved(other)) => greeter.hint(&other),
+                    Ok(GreetingOutcome::Proved(other)) => greeter.hint_addresses(&other),
                     Ok(GreetingOutcome::OtherSecret { .. }) => {
                         refusals.count(
                             Refusal::Stranger,
@@ -133,8 +133,11 @@ impl Greeter {
     async fn answer(&self, stream: TcpStream) -> io::Result<GreetingOutcome<Announcement>> {
         let announcement = self.announcement();
         let is_member = matches!(announcement.stage, JoinStage::Member { .. });
-        timeout(TIMEOUT, greeting::answer(stream, &self.list.secret, &announcement, is_member))
-            .await?
+        timeout(
+            HANDSHAKE_TIMEOUT,
+            greeting::answer(stream, &self.list.secret, &announcement, is_member),
+        )
+        .await?
     }
 
     fn announcement(&self) -> Announcement {
@@ -147,7 +150,7 @@ impl Greeter {
 
     /// Passes the addresses from a peer's discovery handshake to the network. Both sides do this, so they can reconnect even if only one
     /// side's DNS record is current.
-    fn hint(&self, other: &Announcement) {
+    fn hint_addresses(&self, other: &Announcement) {
         if let Some(node) = self.node.upgrade() {
             node.peers.network.hint(&NodeKey(other.key), &other.addresses);
         }

@@ -68,7 +68,7 @@ impl PeerName {
     }
 
     /// Whether this host name is `host`, optionally followed by a domain. For example, `cache-1.example` matches `cache-1`.
-    pub(super) fn is_of(&self, host: &str) -> bool {
+    pub(super) fn matches_host(&self, host: &str) -> bool {
         self.host
             .strip_prefix(&host.to_ascii_lowercase())
             .is_some_and(|domain| domain.is_empty() || domain.starts_with('.'))
@@ -127,13 +127,13 @@ impl PeerList {
     }
 
     /// Finds the local IP address that routes to the peers. Falls back to the route to `former` if DNS gives no usable result.
-    pub(super) async fn own_ip(&self, former: Option<SocketAddr>) -> Option<IpAddr> {
+    pub(super) async fn local_ip(&self, former: Option<SocketAddr>) -> Option<IpAddr> {
         let lookup = |name: PeerName| async move { name.resolve().await.ok()?.first().copied() };
         let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();
         let mut sources = Vec::new();
         while let Some(found) = lookups.join_next().await {
             let Ok(Some(peer)) = found else { continue };
-            match source_for(peer) {
+            match source_ip_for(peer) {
                 Some(source) if source == peer.ip() && !source.is_loopback() => {
                     return Some(source);
                 }
@@ -143,12 +143,13 @@ impl PeerList {
         // Debian resolves a machine's own name to loopback, which only serves if all peers are there.
         let is_complete = sources.len() == self.names.len();
         let best = sources.into_iter().min_by_key(|source| (source.is_loopback(), *source));
-        best.filter(|source| is_complete || !source.is_loopback()).or_else(|| source_for(former?))
+        best.filter(|source| is_complete || !source.is_loopback())
+            .or_else(|| source_ip_for(former?))
     }
 }
 
 /// The address from which the system would send to `peer`. Nothing is sent.
-fn source_for(peer: SocketAddr) -> Option<IpAddr> {
+fn source_ip_for(peer: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr =
         if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::announcement::JoinStage;
 use super::decide::{DiscoveryStep, next_step};
-use super::follow::{follow, lacks_name};
+use super::follow::{lacks_name, track_peers};
 use super::greeter::Greeter;
 use super::names::PeerList;
 use crate::error::ClusterError;
@@ -18,19 +18,19 @@ use crate::net::{Identity, JoinRole, Ticket};
 use crate::node::cluster::{Cluster, Node};
 use crate::node::config::{ClusterConfig, Start};
 use crate::node::later::DeferredWeak;
-use crate::node::lifecycle::enrol::{advertised, listen_ip};
+use crate::node::lifecycle::enrol::{advertised_addresses, listen_ip};
 use crate::node::observer::Observer;
 use crate::store::{BoxFuture, ObjectStore};
 
 /// The delay between two rounds of discovery handshakes.
-const PAUSE: Duration = Duration::from_millis(500);
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which an unchanged "waiting for peers" warning is repeated.
-const REMINDER: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum time that a new member waits for the cluster to become stable before it reports readiness.
-const SETTLE_NEW: Duration = Duration::from_secs(30);
+const FIRST_SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that a restarted member waits for the cluster to become stable before it reports readiness.
-const SETTLE_AGAIN: Duration = Duration::from_secs(5);
-const SETTLE_CHECK: Duration = Duration::from_millis(50);
+const RESTART_SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+const SETTLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A handle to a started member's peer discovery. Nodes cannot join through this member with the cluster secret until [`Self::admit_peers`]
 /// is called.
@@ -81,10 +81,10 @@ impl PeerDiscovery {
                 |error| (0, Some(error)),
                 |priority| (priority.saturating_add(1), None),
             );
-            let addresses = advertised(&config, config.listen);
+            let addresses = advertised_addresses(&config, config.listen);
             config.http = addresses
                 .first()
-                .and_then(|address| with_ip(&config.http, address.ip()))
+                .and_then(|address| replace_wildcard_ip(&config.http, address.ip()))
                 .unwrap_or(config.http);
             let stage = match identity.record().cluster {
                 Some(cluster) => JoinStage::Member { cluster: cluster.0, admits: false },
@@ -116,7 +116,7 @@ impl PeerDiscovery {
                         | ClusterError::Timeout { .. }),
                     ) if is_new => {
                         tracing::warn!(%error, "this node could not join its peers; trying again");
-                        sleep(PAUSE).await;
+                        sleep(ROUND_INTERVAL).await;
                     }
                     started => break started?,
                 }
@@ -124,7 +124,7 @@ impl PeerDiscovery {
             *greeter.stage.lock() =
                 JoinStage::Member { cluster: cluster.0.admission.cluster.0, admits: false };
             greeter.node.set(&cluster.0);
-            tasks.spawn(follow(greeter.clone()));
+            tasks.spawn(track_peers(greeter.clone()));
             *cluster.0.discovery.lock() = tasks;
             Ok((cluster, Self { greeter }))
         })
@@ -134,16 +134,16 @@ impl PeerDiscovery {
     /// its majority, because a rolling restart stops the next node as soon as this node is ready.
     pub async fn admit_peers(self) {
         let Some(node) = self.greeter.node.upgrade() else { return };
-        node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket());
+        node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket_secret());
         // Decided by the name, because a new member may have been restarted.
         let deadline = Instant::now()
             + if lacks_name(&node) || node.peers.by_distance().is_empty() {
-                SETTLE_NEW
+                FIRST_SETTLE_TIMEOUT
             } else {
-                SETTLE_AGAIN
+                RESTART_SETTLE_TIMEOUT
             };
         while !self.is_settled(&node) && Instant::now() < deadline {
-            sleep(SETTLE_CHECK).await;
+            sleep(SETTLE_CHECK_INTERVAL).await;
         }
     }
 
@@ -156,7 +156,7 @@ impl PeerDiscovery {
         let is_promoted =
             voters % 2 == 1 || state.voters.contains(&peers.id) || peers.is_learner(peers.id);
         let has_voters = state.voters_outgoing.is_empty() && voters >= least && is_promoted;
-        has_voters && !lacks_name(node) && others.all(|id| peers.mesh.answers(id))
+        has_voters && !lacks_name(node) && others.all(|id| peers.mesh.is_reachable(id))
     }
 }
 
@@ -174,7 +174,7 @@ async fn listen_address(
     let former = identity.record().listen.filter(|former| !former.ip().is_unspecified());
     let mut waiting = Waiting::default();
     loop {
-        if let Some(ip) = list.own_ip(former).await {
+        if let Some(ip) = list.local_ip(former).await {
             return SocketAddr::new(ip, port);
         }
         waiting.pause("the names of --cluster-peers are not in DNS yet", "").await;
@@ -182,7 +182,7 @@ async fn listen_address(
 }
 
 /// Replaces a wildcard address in `url`, such as `0.0.0.0`, with `ip`. Returns `None` if `url` has no wildcard address.
-fn with_ip(url: &str, ip: IpAddr) -> Option<String> {
+fn replace_wildcard_ip(url: &str, ip: IpAddr) -> Option<String> {
     let (scheme, address) = url.split_once("://")?;
     let address =
         address.parse::<SocketAddr>().ok().filter(|address| address.ip().is_unspecified())?;
@@ -192,7 +192,7 @@ fn with_ip(url: &str, ip: IpAddr) -> Option<String> {
 async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, ClusterError> {
     let mut waiting = Waiting::default();
     loop {
-        let round = greeter.round(greeter.list.names.clone()).await;
+        let round = greeter.greet_all(greeter.list.names.clone()).await;
         let step = next_step(&greeter.key, &round);
         let vote = if let DiscoveryStep::Vote(founder) = step { Some(founder) } else { None };
         *greeter.stage.lock() = JoinStage::New { priority, vote };
@@ -202,14 +202,14 @@ async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, Cl
                 return Ok(Start::First);
             }
             DiscoveryStep::Join(cluster, members) => {
-                let secret = greeter.list.secret.ticket();
+                let secret = greeter.list.secret.ticket_secret();
                 let ticket = Ticket { cluster, members, secret, expires_ms: u64::MAX, role: JoinRole::Voter };
                 return Ok(Start::Join(Box::new(ticket)));
             }
             DiscoveryStep::Vote(_) => waiting.pause("all are new and choose a founder, for which they need the same --cluster-peers", "").await,
-            DiscoveryStep::Wait(reason) => waiting.pause(reason, &round.failures()).await,
+            DiscoveryStep::Wait(reason) => waiting.pause(reason, &round.describe_failures()).await,
             DiscoveryStep::GiveUp => {
-                let peers = round.strangers().join(", ");
+                let peers = round.names_with_other_secret().join(", ");
                 let what = format!("this node's cluster secret was refused by {peers}; give all nodes the same --cluster-secret-file");
                 return Err(ClusterError::Config { what });
             }
@@ -225,10 +225,14 @@ impl Waiting {
     async fn pause(&mut self, reason: &str, failures: &str) {
         let text =
             if failures.is_empty() { reason.to_owned() } else { format!("{reason}. {failures}") };
-        if self.0.as_ref().is_none_or(|(logged, at)| *logged != text || at.elapsed() >= REMINDER) {
+        if self
+            .0
+            .as_ref()
+            .is_none_or(|(logged, at)| *logged != text || at.elapsed() >= WARNING_INTERVAL)
+        {
             tracing::warn!("waiting for peers: {text}");
             self.0 = Some((text, Instant::now()));
         }
-        sleep(PAUSE).await;
+        sleep(ROUND_INTERVAL).await;
     }
 }

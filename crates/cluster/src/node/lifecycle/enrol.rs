@@ -17,15 +17,15 @@ use crate::node::threads::log_writer::first_hard_state;
 /// The default port of the cluster listener.
 pub(crate) const DEFAULT_PORT: u16 = 8082;
 /// The number of a cluster's first member.
-const FIRST: RaftId = 1;
+const FIRST_MEMBER_ID: RaftId = 1;
 /// The subfolder of the data folder that holds the Raft log.
-pub(crate) const LOG: &str = "log";
+pub(crate) const LOG_DIR: &str = "log";
 /// The subfolder of the data folder that holds the catalogue.
-pub(crate) const CATALOGUE: &str = "catalogue";
+pub(crate) const CATALOGUE_DIR: &str = "catalogue";
 
 /// Removes the files of an interrupted first start.
-pub(crate) fn clear(data_dir: &Path) -> Result<(), ClusterError> {
-    for name in [LOG, CATALOGUE] {
+pub(crate) fn remove_partial_state(data_dir: &Path) -> Result<(), ClusterError> {
+    for name in [LOG_DIR, CATALOGUE_DIR] {
         let path = data_dir.join(name);
         match std::fs::remove_dir_all(&path) {
             Ok(()) => {}
@@ -78,12 +78,12 @@ pub(crate) fn listen_address(
 }
 
 /// Returns the addresses to advertise to other members: the configured addresses, or else `listen`.
-pub(crate) fn advertised(config: &ClusterConfig, listen: SocketAddr) -> Vec<SocketAddr> {
+pub(crate) fn advertised_addresses(config: &ClusterConfig, listen: SocketAddr) -> Vec<SocketAddr> {
     if config.advertise.is_empty() { vec![listen] } else { config.advertise.clone() }
 }
 
 /// Binds the UDP socket for mesh heartbeats to the port of `listen` plus one, or to any free port if that fails.
-pub(crate) fn mesh_socket(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
+pub(crate) fn bind_mesh_socket(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
     let beside = SocketAddr::new(listen.ip(), listen.port().wrapping_add(1));
     UdpSocket::bind(beside).or_else(|_| UdpSocket::bind(SocketAddr::new(listen.ip(), 0))).map_err(
         |error| ClusterError::Config {
@@ -113,7 +113,7 @@ pub(crate) struct NodeDescription {
     pub(crate) http: String,
 }
 
-pub(crate) fn texts(addresses: &[SocketAddr]) -> Vec<String> {
+pub(crate) fn to_strings(addresses: &[SocketAddr]) -> Vec<String> {
     addresses.iter().map(ToString::to_string).collect()
 }
 
@@ -136,26 +136,26 @@ pub(crate) async fn enrol(
     let (cluster, raft_id, members) = match &config.start {
         Start::First => {
             let cluster = ClusterId(random_bytes()?);
-            let conf_state = ConfState { voters: vec![FIRST], ..ConfState::default() };
+            let conf_state = ConfState { voters: vec![FIRST_MEMBER_ID], ..ConfState::default() };
             let bootstrap = Bootstrap {
                 cluster,
                 conf_state: encode_conf_state(&conf_state),
                 key: identity.key(),
                 storage,
                 name: me.name.clone(),
-                addresses: texts(&me.addresses),
-                mesh: texts(&me.mesh),
+                addresses: to_strings(&me.addresses),
+                mesh: to_strings(&me.mesh),
                 http: me.http.clone(),
             };
-            Catalogue::open(&config.data_dir.join(CATALOGUE))?.bootstrap(&bootstrap)?;
+            Catalogue::open(&config.data_dir.join(CATALOGUE_DIR))?.bootstrap(&bootstrap)?;
             let (mut log, _) =
-                SegmentLog::open(&config.data_dir.join(LOG), LogOptions::of_member(storage))?;
+                SegmentLog::open(&config.data_dir.join(LOG_DIR), LogOptions::for_member(storage))?;
             let mark = LogMark { index: 1, term: 1, conf_state };
             let hard_state = first_hard_state();
             let batch =
                 Batch { snapshot: Some(&mark), hard_state: Some(&hard_state), ..Batch::default() };
             let _synced = log.append(batch)?;
-            (cluster, FIRST, Vec::new())
+            (cluster, FIRST_MEMBER_ID, Vec::new())
         }
         Start::Join(ticket) => {
             let joiner = Joiner {
@@ -165,7 +165,7 @@ pub(crate) async fn enrol(
                 mesh: me.mesh.first().copied(),
                 http: me.http.clone(),
             };
-            SegmentLog::open(&config.data_dir.join(LOG), LogOptions::of_member(storage))?;
+            SegmentLog::open(&config.data_dir.join(LOG_DIR), LogOptions::for_member(storage))?;
             let bind = SocketAddr::new(listen.ip(), 0);
             let answer = join_cluster(bind, identity.secret(), ticket, &joiner, now_ms()).await?;
             (answer.cluster, answer.raft_id, answer.members)

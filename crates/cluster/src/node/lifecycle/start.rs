@@ -25,13 +25,15 @@ use crate::node::cluster::{Cluster, Node};
 use crate::node::config::{ClusterConfig, Start};
 use crate::node::later::DeferredWeak;
 use crate::node::lifecycle::enrol::{
-    CATALOGUE, LOG, NodeDescription, advertised, clear, enrol, listen_address, mesh_addresses,
-    mesh_socket,
+    CATALOGUE_DIR, LOG_DIR, NodeDescription, advertised_addresses, bind_mesh_socket, enrol,
+    listen_address, mesh_addresses, remove_partial_state,
 };
-use crate::node::lifecycle::tasks::{introduce, receive, tell_leader, watch_connections};
+use crate::node::lifecycle::tasks::{
+    notify_leader_changes, receive, sync_description, watch_connections,
+};
 use crate::node::membership::admit::{Admission, JoinHandler};
-use crate::node::membership::change::{Membership, promote};
-use crate::node::membership::missed::ask_for_members;
+use crate::node::membership::change::{Membership, promote_learners};
+use crate::node::membership::missed::poll_member_lists;
 use crate::node::membership::removed::RemovalWatch;
 use crate::node::membership::silent::remove_silent_learners;
 use crate::node::objects::attributes::{AttributeExchange, SenderAttributes};
@@ -62,14 +64,14 @@ use crate::store::{BoxFuture, ObjectStore};
 use crate::transfer::{TransferServer, Transfers};
 
 /// Maximum number of messages of peers that may wait between the network and Raft's thread.
-const INBOUND: usize = 256;
-/// Capacity of the task queue of the thread that applies committed entries. Normally, batches of entries take only a few slots (`MAX_AHEAD`
-/// in `driver/feeding.rs`).
-const TASKS: usize = 256;
+const INBOUND_QUEUE_CAPACITY: usize = 256;
+/// Capacity of the task queue of the thread that applies committed entries. Normally, batches of entries take only a few slots
+/// (`MAX_QUEUED_BATCHES` in `driver/feeding.rs`).
+const APPLIER_QUEUE_CAPACITY: usize = 256;
 /// Maximum number of puts that continue to replicate in the background after they have returned.
-const LATE: usize = 1024;
+const MAX_BACKGROUND_PUTS: usize = 1024;
 /// Capacity of the log writer thread's job queue.
-const JOBS: usize = 1024;
+const LOG_QUEUE_CAPACITY: usize = 1024;
 
 impl Cluster {
     /// Starts a member: recovers its data folder, joins a cluster if it must, and begins to take part.
@@ -94,15 +96,15 @@ impl Cluster {
         Box::pin(async move {
             let mut identity = Identity::open(&config.data_dir)?;
             let (listen, reserved) = listen_address(&config, &identity)?;
-            let mesh = mesh_socket(listen)?;
+            let mesh = bind_mesh_socket(listen)?;
             let me = NodeDescription {
                 name: config.name.clone(),
-                addresses: advertised(&config, listen),
+                addresses: advertised_addresses(&config, listen),
                 mesh: mesh_addresses(&config, &mesh)?,
                 http: config.http.clone(),
             };
             if identity.record().raft_id == 0 {
-                clear(&config.data_dir)?;
+                remove_partial_state(&config.data_dir)?;
                 enrol(&config, listen, &me, &mut identity).await?;
             }
             check_ticket(&config, &identity)?;
@@ -147,15 +149,15 @@ fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterErr
             reason: "it names no cluster; empty the folder and let the node join again".to_owned(),
         });
     };
-    let catalogue = Catalogue::open(&config.data_dir.join(CATALOGUE))?;
+    let catalogue = Catalogue::open(&config.data_dir.join(CATALOGUE_DIR))?;
     if let Some(other) = catalogue.cluster().filter(|other| *other != cluster) {
         return Err(ClusterError::Invalid {
             what: "the catalogue in the data folder",
             reason: format!("it belongs to cluster {other}, the identity to {cluster}"),
         });
     }
-    let options = LogOptions { must_exist: true, ..LogOptions::of_member(storage) };
-    let (mut log, mut recovered) = SegmentLog::open(&config.data_dir.join(LOG), options)?;
+    let options = LogOptions { must_exist: true, ..LogOptions::for_member(storage) };
+    let (mut log, mut recovered) = SegmentLog::open(&config.data_dir.join(LOG_DIR), options)?;
     if recovered.torn_bytes > 0 {
         tracing::info!(
             bytes = recovered.torn_bytes,
@@ -208,9 +210,9 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let cluster = record.cluster.unwrap_or(ClusterId([0; 16]));
     let (wake, woken) = ThreadWaker::new();
     let (letterbox, inbox) = inbox::inbox(wake.clone());
-    let (task_sender, tasks) = crossbeam_channel::bounded(TASKS);
-    let (job_sender, jobs) = crossbeam_channel::bounded(JOBS);
-    let (inbound_sender, inbound) = mpsc::channel(INBOUND);
+    let (task_sender, tasks) = crossbeam_channel::bounded(APPLIER_QUEUE_CAPACITY);
+    let (job_sender, jobs) = crossbeam_channel::bounded(LOG_QUEUE_CAPACITY);
+    let (inbound_sender, inbound) = mpsc::channel(INBOUND_QUEUE_CAPACITY);
 
     // The network answers peers with the help of parts that are built after it.
     let later_node = DeferredWeak::default();
@@ -238,7 +240,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let mut net = NetConfig::new(listen, identity.secret().clone(), node);
     net.limits.compress = config.compress;
     net.limits.keep_alive = silence::KEEP_ALIVE;
-    net.limits.idle = silence::IDLE;
+    net.limits.idle = silence::IDLE_TIMEOUT;
     drop(reserved);
     let network =
         Network::start_with(net, inbound_sender, handlers, &known, AppendLanes::Needed).await?;
@@ -277,7 +279,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let persisted = Arc::new(AtomicU64::new(0));
     let pending = Arc::new(PendingCommands::new(id, boot));
     let lease = Arc::new(ServeLease::new(boot));
-    lease.applied(applied, false);
+    lease.record_applied(applied, false);
     let health = Arc::new(Health::new(progress.clone(), lease.clone()));
     let leader = Arc::new(LeaderClient::new(
         peers.clone(),
@@ -331,7 +333,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         outbox: Box::new(Lanes(network.clone())),
         persisted: persisted.clone(),
         marks: marks.clone(),
-        fetch: fetcher(&snapshots),
+        fetch: make_fetch_callback(&snapshots),
         progress: progress.clone(),
         cut_entries: config.log_entries.max(1),
         state: DriverState::new(lease_table),
@@ -348,7 +350,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         catalogue,
         pending,
         observer: observer.clone(),
-        members_changed: members_changed(&peers, repair_progress),
+        members_changed: make_members_callback(&peers, repair_progress),
         lease: lease.clone(),
         marks,
         wake,
@@ -365,7 +367,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
             leader: leader.clone(),
             replicas: replicas.clone(),
             copies: config.copies,
-            late: Arc::new(Semaphore::new(LATE)),
+            late: Arc::new(Semaphore::new(MAX_BACKGROUND_PUTS)),
             room: CatalogueRoom::new(),
         },
         fetches: Arc::new(ObjectFetcher::new(replicas.clone(), attributes.clone())),
@@ -400,8 +402,8 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     *node.threads.lock() = Some(threads);
     tokio::spawn(receive(Arc::downgrade(&node), inbound));
     tokio::spawn(holdings::run(Arc::downgrade(&node.leader), news));
-    tokio::spawn(tell_leader(Arc::downgrade(&progress), observer));
-    tokio::spawn(introduce(Arc::downgrade(&node.leader), me));
+    tokio::spawn(notify_leader_changes(Arc::downgrade(&progress), observer));
+    tokio::spawn(sync_description(Arc::downgrade(&node.leader), me));
     spawn_tasks(&node, config.repair_after);
     Ok(Cluster(node))
 }
@@ -409,11 +411,11 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
 /// Starts the tasks that run until the node is dropped.
 fn spawn_tasks(node: &Node, repair_after: Duration) {
     let leader = || Arc::downgrade(&node.leader);
-    tokio::spawn(lease_renewal::ask(leader(), node.lease.clone()));
-    tokio::spawn(lease_renewal::report(leader(), node.lease.clone()));
-    tokio::spawn(promote(Arc::downgrade(&node.membership)));
+    tokio::spawn(lease_renewal::renew_periodically(leader(), node.lease.clone()));
+    tokio::spawn(lease_renewal::report_applied(leader(), node.lease.clone()));
+    tokio::spawn(promote_learners(Arc::downgrade(&node.membership)));
     tokio::spawn(remove_silent_learners(Arc::downgrade(&node.membership), repair_after));
-    tokio::spawn(ask_for_members(leader(), node.lease.clone()));
+    tokio::spawn(poll_member_lists(leader(), node.lease.clone()));
     tokio::spawn(expire::run(leader()));
     tokio::spawn(repair::run(Arc::downgrade(&node.repairer), repair_after));
     tokio::spawn(watch_connections(Arc::downgrade(&node.peers)));
@@ -421,17 +423,17 @@ fn spawn_tasks(node: &Node, repair_after: Duration) {
 
 /// Builds the callback that updates the connections and wakes the repair task after a membership change. It holds `peers` weakly, so that
 /// it does not keep the network alive.
-fn members_changed(peers: &Arc<Peers>, repair: Arc<RepairProgress>) -> Box<dyn Fn() + Send> {
+fn make_members_callback(peers: &Arc<Peers>, repair: Arc<RepairProgress>) -> Box<dyn Fn() + Send> {
     let peers = Arc::downgrade(peers);
     Box::new(move || {
         if let Some(peers) = peers.upgrade() {
             peers.members_changed();
-            repair.news();
+            repair.notify_members_changed();
         }
     })
 }
 
-fn fetcher(fetcher: &Arc<SnapshotFetcher>) -> FetchSnapshot {
+fn make_fetch_callback(fetcher: &Arc<SnapshotFetcher>) -> FetchSnapshot {
     let runtime = Handle::current();
     let fetcher = Arc::downgrade(fetcher);
     Box::new(move |message| {

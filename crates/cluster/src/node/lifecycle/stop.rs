@@ -11,9 +11,9 @@ use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::log_writer::LogJob;
 use crate::store::BoxFuture;
 
-const STOP_PAUSE: Duration = Duration::from_millis(10);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout for transferring leadership during shutdown.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Stops the member: hands leadership over if it can, then closes connections, log and catalogue. Changes and reads that are still in
@@ -32,7 +32,7 @@ impl Cluster {
             node.leader.health.set_stopping();
             let mut discovery = std::mem::take(&mut *node.discovery.lock());
             discovery.shutdown().await;
-            hand_over(node).await;
+            transfer_leadership(node).await;
             node.lease.holder.lock().revoke();
             node.peers.mesh.stop();
             drop(node.beacons.lock().take());
@@ -41,14 +41,14 @@ impl Cluster {
                 node.leader.letterbox.put(DriverInput::Stop),
                 Err(ClusterError::Busy { .. })
             ) {
-                tokio::time::sleep(STOP_PAUSE).await;
+                tokio::time::sleep(STOP_POLL_INTERVAL).await;
             }
             let Threads { tasks, jobs, handles } = threads;
             let ended = tokio::task::spawn_blocking(move || {
                 let mut handles = handles.into_iter();
                 let mut join = || handles.next().map(JoinHandle::join);
                 join();
-                let _ = jobs.give(LogJob::Stop);
+                let _ = jobs.send(LogJob::Stop);
                 join();
                 let _ = tasks.send(ApplierTask::Stop);
                 join();
@@ -61,14 +61,15 @@ impl Cluster {
 }
 
 /// Transfers leadership before shutdown if this node is the leader, so that the other members need not wait for an election timeout.
-async fn hand_over(node: &Node) {
+async fn transfer_leadership(node: &Node) {
     let leader = &node.leader;
-    if !leader.is_self() || leader.health.has_ended() {
+    if !leader.is_leader() || leader.health.has_ended() {
         return;
     }
     let voters = leader.progress.detail().conf_state.voters;
     let others = voters.into_iter().filter(|id| *id != leader.id());
     if let Some(heir) = node.membership.healthiest(others) {
-        let _ = node.membership.change(MembershipChange::Transfer(heir), HAND_OVER).await;
+        let _ =
+            node.membership.change(MembershipChange::Transfer(heir), LEADER_TRANSFER_TIMEOUT).await;
     }
 }

@@ -9,17 +9,17 @@ use crate::log::detach;
 use crate::net::{CloseCode, Inbound, silence};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::cluster::Node;
-use crate::node::lifecycle::enrol::{NodeDescription, texts};
+use crate::node::lifecycle::enrol::{NodeDescription, to_strings};
 use crate::node::observer::Observer;
-use crate::node::peers::directory::{PEER_NAME, Peers, peer_name_of};
+use crate::node::peers::directory::{PEER_NAME_PREFIX, Peers, peer_name_of};
 use crate::node::threads::inbox::PeerInput;
 use crate::node::threads::progress::RaftProgress;
-use crate::timer::next_period;
+use crate::timer::sleep_until_next_period;
 
 /// Pause while the queue of the Raft thread is full.
-const FULL_PAUSE: Duration = Duration::from_millis(1);
+const QUEUE_FULL_DELAY: Duration = Duration::from_millis(1);
 /// The interval between checks that the catalogue has this node's current name and addresses.
-const INTRODUCE_PAUSE: Duration = Duration::from_millis(500);
+const DESCRIPTION_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Passes messages of peers to Raft's thread. While its queue is full, nothing more is read from the network.
@@ -28,26 +28,26 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
         let Some(node) = node.upgrade() else { return };
         match what {
             Inbound::Raft { peer, lane, mut message, frame_bytes, held } => {
-                node.removal.heard(peer);
+                node.removal.record_message(peer);
                 let copied = detach(message.mut_entries(), frame_bytes);
                 // Copied entries keep nothing of the frame in memory.
                 let bytes = if copied > 0 { copied } else { frame_bytes };
                 let mut arrived = PeerInput::Raft { lane, message, held };
-                while let Err(back) = node.leader.letterbox.arrived(arrived, bytes) {
+                while let Err(back) = node.leader.letterbox.put_peer_input(arrived, bytes) {
                     arrived = back;
-                    tokio::time::sleep(FULL_PAUSE).await;
+                    tokio::time::sleep(QUEUE_FULL_DELAY).await;
                 }
             }
             Inbound::Unreachable { peer } => {
                 // This may be dropped, because Raft probes the peer again anyway.
-                let _ = node.leader.letterbox.arrived(PeerInput::Unreachable(peer), 0);
+                let _ = node.leader.letterbox.put_peer_input(PeerInput::Unreachable(peer), 0);
             }
-            Inbound::Reachable { .. } => node.peers.mesh.refresh(&node.peers.network),
+            Inbound::Reachable { .. } => node.peers.mesh.refresh_secrets(&node.peers.network),
             Inbound::Refused { peer, code, reason } => {
                 tracing::warn!(peer, ?code, reason, "a member refuses this node");
                 // A refusal by one member is not enough, because that member may have just restarted, or lie.
                 if matches!(code, CloseCode::Removed | CloseCode::NotAMember) {
-                    node.removal.refused(peer);
+                    node.removal.record_refusal(peer);
                 }
             }
         }
@@ -57,15 +57,18 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
 /// Periodically passes each new connection's shared secret to the heartbeat mesh, and disconnects unresponsive peers.
 pub(crate) async fn watch_connections(peers: Weak<Peers>) {
     loop {
-        next_period(silence::CHECK_PERIOD).await;
+        sleep_until_next_period(silence::CHECK_INTERVAL).await;
         let Some(peers) = peers.upgrade() else { return };
-        peers.mesh.refresh(&peers.network);
-        peers.network.check_silence(|peer| peers.mesh.answers_directly(peer));
+        peers.mesh.refresh_secrets(&peers.network);
+        peers.network.check_silence(|peer| peers.mesh.is_directly_reachable(peer));
     }
 }
 
 /// Notifies the observer of new leaders. This is not done on Raft's thread, which must not wait for the observer.
-pub(crate) async fn tell_leader(progress: Weak<RaftProgress>, observer: Arc<dyn Observer>) {
+pub(crate) async fn notify_leader_changes(
+    progress: Weak<RaftProgress>,
+    observer: Arc<dyn Observer>,
+) {
     let Some(mut leaders) = progress.upgrade().map(|progress| progress.watch()) else { return };
     let mut reported = (0, 0);
     loop {
@@ -84,35 +87,35 @@ pub(crate) async fn tell_leader(progress: Weak<RaftProgress>, observer: Arc<dyn 
 
 /// Keeps this node's addresses and names in the catalogue up to date. Checks periodically, because the local catalogue may be stale at
 /// startup.
-pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: NodeDescription) {
+pub(crate) async fn sync_description(leader: Weak<LeaderClient>, me: NodeDescription) {
     loop {
         let Some(leader) = leader.upgrade() else { return };
         // Without the barrier, the correction could drop a peer name that this node has yet to apply.
-        if correction(&leader.peers, &me).is_some()
-            && leader.barrier(BARRIER_TIMEOUT).await.is_ok()
-            && let Some(changed) = correction(&leader.peers, &me)
-            && let Err(error) = leader.change(Op::MemberChanged(changed)).await
+        if description_update(&leader.peers, &me).is_some()
+            && leader.read_barrier(BARRIER_TIMEOUT).await.is_ok()
+            && let Some(changed) = description_update(&leader.peers, &me)
+            && let Err(error) = leader.propose(Op::MemberChanged(changed)).await
         {
             tracing::debug!(%error, "this node's addresses could not be recorded; trying again");
         }
         drop(leader);
-        next_period(INTRODUCE_PAUSE).await;
+        sleep_until_next_period(DESCRIPTION_SYNC_INTERVAL).await;
     }
 }
 
 /// Returns the command that updates this node's name and addresses in the catalogue, or `None` if they are current or the node has no
 /// entry.
-fn correction(peers: &Peers, me: &NodeDescription) -> Option<MemberChanged> {
+fn description_update(peers: &Peers, me: &NodeDescription) -> Option<MemberChanged> {
     let known = peers.catalogue.member(peers.id)?;
-    let mut addresses = texts(&me.addresses);
-    let mesh = texts(&me.mesh);
+    let mut addresses = to_strings(&me.addresses);
+    let mesh = to_strings(&me.mesh);
     addresses.extend(
         peers
             .own_name
             .lock()
             .as_deref()
             .or(peer_name_of(&known))
-            .map(|name| format!("{PEER_NAME}{name}")),
+            .map(|name| format!("{PEER_NAME_PREFIX}{name}")),
     );
     let is_current = known.addresses == addresses
         && known.mesh == mesh

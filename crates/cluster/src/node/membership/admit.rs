@@ -9,7 +9,7 @@ use crate::net::{
     JoinAnswer, JoinRefusal, JoinRequest, JoinRole, JoinService, Ticket, TicketGrant, TicketId,
     TicketMember, TicketSecret,
 };
-use crate::node::agreement::leader::{LeaderClient, refused};
+use crate::node::agreement::leader::{LeaderClient, refusal_error};
 use crate::node::clock::now_ms;
 use crate::node::later::DeferredWeak;
 use crate::node::membership::change::{Membership, MembershipChange};
@@ -17,15 +17,15 @@ use crate::node::peers::directory::{Peers, addresses_of, member_addresses};
 use crate::store::BoxFuture;
 
 /// How long a request to join waits for a leader. The node that joins gives up after ten seconds, and may ask again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of a newly formed cluster. A voter ticket issued in a smaller cluster admits enough nodes to reach this size.
-const FORMING: usize = 3;
+const INITIAL_CLUSTER_SIZE: usize = 3;
 /// Number of learners that one ticket admits. This is the maximum of the ticket's use counter.
-const LEARNERS: u8 = u8::MAX;
+const LEARNERS_PER_TICKET: u8 = u8::MAX;
 /// The lifetime of the temporary ticket that a member issues internally to admit a node that knows the cluster secret.
-const EXCHANGED: Duration = Duration::from_mins(1);
+const INTERNAL_TICKET_LIFETIME: Duration = Duration::from_mins(1);
 /// Maximum number of members named in a ticket.
-const NAMED: usize = 3;
+const MAX_TICKET_MEMBERS: usize = 3;
 
 /// The details of a joining node that are written to the Raft log.
 struct Forwarded {
@@ -52,7 +52,7 @@ pub(crate) struct Admission {
 
 impl Admission {
     /// Issues a ticket.
-    pub(crate) async fn ticket(
+    pub(crate) async fn issue_ticket(
         &self,
         lifetime: Duration,
         role: JoinRole,
@@ -67,7 +67,7 @@ impl Admission {
             .collect();
         // This node first: it is the one that was asked, so it runs.
         named.sort_by_key(|member| member.key != self.key);
-        named.truncate(NAMED);
+        named.truncate(MAX_TICKET_MEMBERS);
         let ticket = Ticket {
             cluster: self.cluster,
             members: named,
@@ -76,9 +76,10 @@ impl Admission {
             role,
         };
         let (role, uses) = match role {
-            JoinRole::Learner => (Role::Learner, LEARNERS),
+            JoinRole::Learner => (Role::Learner, LEARNERS_PER_TICKET),
             JoinRole::Voter => {
-                let missing = u8::try_from(FORMING.saturating_sub(members.len())).unwrap_or(0);
+                let missing =
+                    u8::try_from(INITIAL_CLUSTER_SIZE.saturating_sub(members.len())).unwrap_or(0);
                 (Role::Voter, missing.max(1))
             }
         };
@@ -89,9 +90,9 @@ impl Admission {
             uses,
             role,
         });
-        match self.leader.change(op).await?.outcome {
+        match self.leader.propose(op).await?.outcome {
             Outcome::Done => Ok(ticket),
-            other => Err(refused(&other)),
+            other => Err(refusal_error(&other)),
         }
     }
 }
@@ -107,22 +108,28 @@ impl JoinService for JoinHandler {
 
     fn ticket(&self, id: TicketId) -> BoxFuture<'_, Result<TicketGrant, JoinRefusal>> {
         Box::pin(async move {
-            let admission = self.0.upgrade().ok_or_else(stopping)?;
+            let admission = self.0.upgrade().ok_or_else(shutdown_refusal)?;
             // A ticket that was issued a moment ago elsewhere is known after a barrier at the latest.
-            if let Some(found) = admission.standing(id).or_else(|| admission.find_ticket(id)) {
+            if let Some(found) =
+                admission.find_standing_ticket(id).or_else(|| admission.find_ticket(id))
+            {
                 return Ok(found);
             }
-            admission.leader.barrier(PATIENCE).await.map_err(|error| not_now(&error))?;
+            admission
+                .leader
+                .read_barrier(LEADER_WAIT_TIMEOUT)
+                .await
+                .map_err(|error| temporary_refusal(&error))?;
             admission.find_ticket(id).ok_or(JoinRefusal::Unknown)
         })
     }
 
     fn join(&self, request: JoinRequest) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>> {
         Box::pin(async move {
-            let admission = self.0.upgrade().ok_or_else(stopping)?;
-            let ticket = if admission.standing(request.ticket).is_some() {
-                let issued = admission.ticket(EXCHANGED, request.role).await;
-                issued.map_err(|error| not_now(&error))?.secret.verifier()
+            let admission = self.0.upgrade().ok_or_else(shutdown_refusal)?;
+            let ticket = if admission.find_standing_ticket(request.ticket).is_some() {
+                let issued = admission.issue_ticket(INTERNAL_TICKET_LIFETIME, request.role).await;
+                issued.map_err(|error| temporary_refusal(&error))?.secret.verifier()
             } else {
                 admission.find_ticket(request.ticket).ok_or(JoinRefusal::Unknown)?.verifier
             };
@@ -149,16 +156,16 @@ impl JoinService for JoinHandler {
     }
 }
 
-fn stopping() -> JoinRefusal {
+fn shutdown_refusal() -> JoinRefusal {
     JoinRefusal::NotNow("that member is being stopped".to_owned())
 }
 
-fn not_now(error: &ClusterError) -> JoinRefusal {
+fn temporary_refusal(error: &ClusterError) -> JoinRefusal {
     JoinRefusal::NotNow(error.to_string())
 }
 
 impl Admission {
-    fn standing(&self, id: TicketId) -> Option<TicketGrant> {
+    fn find_standing_ticket(&self, id: TicketId) -> Option<TicketGrant> {
         let secret = self.standing_ticket.get().filter(|secret| secret.id() == id)?;
         Some(TicketGrant {
             verifier: secret.verifier(),
@@ -189,7 +196,7 @@ impl Admission {
             http: http.clone(),
         };
         let op = Op::Join(Join { ticket, key, storage, name, addresses, mesh, http, now_ms });
-        match self.leader.change(op).await.map_err(|error| not_now(&error))?.outcome {
+        match self.leader.propose(op).await.map_err(|error| temporary_refusal(&error))?.outcome {
             Outcome::Joined { id } => {
                 // A node that asks again because the answer was lost may have moved meanwhile.
                 let moved = self
@@ -199,20 +206,20 @@ impl Admission {
                     .is_some_and(|known| known.addresses != is_at.addresses);
                 if moved {
                     let op = Op::MemberChanged(MemberChanged { id, ..is_at });
-                    self.leader.change(op).await.map_err(|error| not_now(&error))?;
+                    self.leader.propose(op).await.map_err(|error| temporary_refusal(&error))?;
                 }
-                self.make_learner(id).await.map_err(|error| not_now(&error))?;
+                self.make_learner(id).await.map_err(|error| temporary_refusal(&error))?;
                 Ok(id)
             }
             Outcome::Refused(Refusal::TicketUsed) => Err(JoinRefusal::Used),
             Outcome::Refused(Refusal::TicketExpired) => Err(JoinRefusal::Expired),
             Outcome::Refused(Refusal::TicketUnknown) => Err(JoinRefusal::Unknown),
             Outcome::Refused(refusal) => Err(JoinRefusal::Denied(refusal.to_string())),
-            other => Err(not_now(&refused(&other))),
+            other => Err(temporary_refusal(&refusal_error(&other))),
         }
     }
 
     async fn make_learner(&self, id: RaftId) -> Result<(), ClusterError> {
-        self.membership.change(MembershipChange::AddLearner(id), PATIENCE).await
+        self.membership.change(MembershipChange::AddLearner(id), LEADER_WAIT_TIMEOUT).await
     }
 }

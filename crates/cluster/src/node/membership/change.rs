@@ -11,19 +11,19 @@ use tokio::time::{Instant, sleep};
 use crate::catalogue::{Forget, Op, Outcome, Role};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
-use crate::node::agreement::leader::{LeaderClient, refused};
+use crate::node::agreement::leader::{LeaderClient, refusal_error};
 use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 use crate::node::threads::inbox::DriverInput;
-use crate::timer::next_period;
+use crate::timer::sleep_until_next_period;
 
 /// How long a change of members may take.
-const DEADLINE: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(50);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often the leader checks for learners to promote.
-const LOOK: Duration = Duration::from_millis(250);
+const PROMOTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A learner has caught up when no more than this many entries are missing.
-const CAUGHT_UP: u64 = 1000;
+const MAX_PROMOTION_LAG: u64 = 1000;
 /// Maximum number of voters for automatic promotion. More would slow every change down without making the cluster safer.
 const MAX_VOTERS: usize = 5;
 
@@ -80,14 +80,14 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Promotes a learner to a voter, even if this results in an even number of voters.
-    pub(crate) async fn add(&self, id: RaftId) -> Result<(), ClusterError> {
-        self.known(id)?;
-        self.change(MembershipChange::Promote(vec![id]), DEADLINE).await
+    pub(crate) async fn add_voter(&self, id: RaftId) -> Result<(), ClusterError> {
+        self.check_member_exists(id)?;
+        self.change(MembershipChange::Promote(vec![id]), CHANGE_TIMEOUT).await
     }
 
     /// Removes a member for good.
     pub(crate) async fn remove(&self, id: RaftId) -> Result<(), ClusterError> {
-        self.known(id)?;
+        self.check_member_exists(id)?;
         let progress = &self.leader.progress;
         let state = progress.detail().conf_state;
         if state.voters == [id] {
@@ -101,26 +101,26 @@ impl Membership {
                 what: "there is no other voter; a leader is removed when another one can lead"
                     .to_owned(),
             })?;
-            self.transfer(heir).await?;
+            self.transfer_leadership(heir).await?;
         }
-        self.change(MembershipChange::Remove(id), DEADLINE).await?;
-        match self.leader.change(Op::Forget(Forget { id })).await?.outcome {
+        self.change(MembershipChange::Remove(id), CHANGE_TIMEOUT).await?;
+        match self.leader.propose(Op::Forget(Forget { id })).await?.outcome {
             Outcome::Done => Ok(()),
-            other => Err(refused(&other)),
+            other => Err(refusal_error(&other)),
         }
     }
 
     /// Hands leadership to a voter.
-    pub(crate) async fn transfer(&self, to: RaftId) -> Result<(), ClusterError> {
-        self.known(to)?;
+    pub(crate) async fn transfer_leadership(&self, to: RaftId) -> Result<(), ClusterError> {
+        self.check_member_exists(to)?;
         if !self.leader.progress.detail().conf_state.voters.contains(&to) {
             let what = format!("member {to} does not vote; let it vote first (cluster add {to})");
             return Err(ClusterError::Config { what });
         }
-        self.change(MembershipChange::Transfer(to), DEADLINE).await
+        self.change(MembershipChange::Transfer(to), CHANGE_TIMEOUT).await
     }
 
-    fn known(&self, id: RaftId) -> Result<(), ClusterError> {
+    fn check_member_exists(&self, id: RaftId) -> Result<(), ClusterError> {
         if self.peers.catalogue.member(id).is_some() {
             return Ok(());
         }
@@ -145,7 +145,7 @@ impl Membership {
                 return Ok(());
             }
             let begun = if leader == self.leader.id() {
-                self.begin(&change).await
+                self.submit_change(&change).await
             } else if leader == 0 {
                 Err(ClusterError::NoQuorum { waited: patience })
             } else {
@@ -159,7 +159,7 @@ impl Membership {
                 Ok(()) => {
                     // Raft ignores a change while another one is under way. Then this one is repeated.
                     for _ in 0..10 {
-                        sleep(PAUSE).await;
+                        sleep(RETRY_DELAY).await;
                         let leader = self.leader.progress.leadership().leader;
                         if change.is_done(leader, &self.leader.progress.detail().conf_state) {
                             return Ok(());
@@ -168,7 +168,7 @@ impl Membership {
                 }
                 Err(error) => {
                     failure = error;
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -176,7 +176,7 @@ impl Membership {
     }
 
     /// Submits a membership change to the local Raft thread. Fails unless this node is the leader.
-    async fn begin(&self, change: &MembershipChange) -> Result<(), ClusterError> {
+    async fn submit_change(&self, change: &MembershipChange) -> Result<(), ClusterError> {
         if let MembershipChange::Transfer(to) = change {
             let to = *to;
             return self.leader.ask_driver(|answer| DriverInput::Transfer(to, answer)).await;
@@ -186,9 +186,9 @@ impl Membership {
     }
 
     /// Handles a membership change request from a member that believes this node is the leader.
-    pub(crate) async fn answer(&self, payload: &Bytes) -> Result<Bytes, ClusterError> {
+    pub(crate) async fn handle_request(&self, payload: &Bytes) -> Result<Bytes, ClusterError> {
         let change: MembershipChange = deserialize_payload(payload)?;
-        self.begin(&change).await?;
+        self.submit_change(&change).await?;
         Ok(Bytes::new())
     }
 
@@ -200,17 +200,17 @@ impl Membership {
             let known = progress.iter().find(|(member, ..)| *member == id);
             known.map_or(0, |(_, matched, _)| *matched)
         };
-        among.max_by_key(|id| (self.peers.mesh.answers(*id), matched(*id)))
+        among.max_by_key(|id| (self.peers.mesh.is_reachable(*id), matched(*id)))
     }
 }
 
 /// Promotes learners that have caught up, whenever this node is the leader. Runs until the node is dropped.
-pub(crate) async fn promote(membership: Weak<Membership>) {
+pub(crate) async fn promote_learners(membership: Weak<Membership>) {
     let mut ready_before: Vec<RaftId> = Vec::new();
     loop {
-        next_period(LOOK).await;
+        sleep_until_next_period(PROMOTION_CHECK_INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
-        if !membership.leader.is_self() {
+        if !membership.leader.is_leader() {
             ready_before.clear();
             continue;
         }
@@ -219,11 +219,11 @@ pub(crate) async fn promote(membership: Weak<Membership>) {
         let steady: Vec<_> = ready.iter().copied().filter(|id| ready_before.contains(id)).collect();
         ready_before = ready;
         let voters = membership.leader.progress.detail().conf_state.voters.len();
-        let promoted = to_promote(voters, &steady);
+        let promoted = select_promotions(voters, &steady);
         if !promoted.is_empty() {
             tracing::info!(members = ?promoted, "promoting learners that have caught up");
             if let Err(error) =
-                membership.change(MembershipChange::Promote(promoted), DEADLINE).await
+                membership.change(MembershipChange::Promote(promoted), CHANGE_TIMEOUT).await
             {
                 tracing::warn!(%error, "learners could not be promoted");
             }
@@ -232,7 +232,7 @@ pub(crate) async fn promote(membership: Weak<Membership>) {
 }
 
 /// Selects as many `ready` learners for promotion as possible, such that the number of voters is odd and at most [`MAX_VOTERS`].
-fn to_promote(voters: usize, ready: &[RaftId]) -> Vec<RaftId> {
+fn select_promotions(voters: usize, ready: &[RaftId]) -> Vec<RaftId> {
     let room = MAX_VOTERS.saturating_sub(voters).min(ready.len());
     let count = if (voters + room) % 2 == 1 { room } else { room.saturating_sub(1) };
     ready[..count].to_vec()
@@ -248,7 +248,7 @@ impl Membership {
             let progress = detail.members.iter().find(|(member, ..)| member == id);
             willing
                 && progress.is_some_and(|(_, matched, active)| {
-                    *active && matched + CAUGHT_UP >= detail.commit_index && *matched > 0
+                    *active && matched + MAX_PROMOTION_LAG >= detail.commit_index && *matched > 0
                 })
         };
         detail.conf_state.learners.iter().copied().filter(ready).collect()
@@ -261,12 +261,12 @@ mod tests {
 
     #[test]
     fn the_number_of_voters_stays_odd() {
-        assert!(to_promote(1, &[2]).is_empty());
-        assert_eq!(to_promote(1, &[2, 3]), [2, 3]);
-        assert_eq!(to_promote(2, &[3]), [3]);
-        assert!(to_promote(3, &[4]).is_empty());
-        assert_eq!(to_promote(3, &[4, 5, 6]), [4, 5]);
-        assert!(to_promote(5, &[6, 7]).is_empty());
-        assert_eq!(to_promote(4, &[6, 7]), [6]);
+        assert!(select_promotions(1, &[2]).is_empty());
+        assert_eq!(select_promotions(1, &[2, 3]), [2, 3]);
+        assert_eq!(select_promotions(2, &[3]), [3]);
+        assert!(select_promotions(3, &[4]).is_empty());
+        assert_eq!(select_promotions(3, &[4, 5, 6]), [4, 5]);
+        assert!(select_promotions(5, &[6, 7]).is_empty());
+        assert_eq!(select_promotions(4, &[6, 7]), [6]);
     }
 }

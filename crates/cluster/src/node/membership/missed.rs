@@ -14,10 +14,10 @@ use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::directory::{Peers, member_addresses};
 use crate::node::peers::methods;
 use crate::node::threads::lease::ServeLease;
-use crate::timer::next_period;
+use crate::timer::sleep_until_next_period;
 
 /// The pause between two requests for the list of members, and the timeout of each.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member list that includes all membership changes up to at least the log position `index`.
 #[derive(Serialize, Deserialize)]
@@ -28,9 +28,9 @@ struct MemberList {
 
 /// Polls the connected members for their member lists whenever this node has no lease. This lets it discover a leader that joined while it
 /// was offline.
-pub(crate) async fn ask_for_members(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
+pub(crate) async fn poll_member_lists(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     for turn in 0_usize.. {
-        next_period(PAUSE).await;
+        sleep_until_next_period(POLL_INTERVAL).await;
         let Some(leader) = leader.upgrade().filter(|leader| !leader.health.is_stopping()) else {
             return;
         };
@@ -40,15 +40,15 @@ pub(crate) async fn ask_for_members(leader: Weak<LeaderClient>, lease: Arc<Serve
         let mut others = leader.peers.network.peer_stats();
         others.retain(|peer| leader.peers.is_connected(peer.id));
         if let Some(peer) = turn.checked_rem(others.len()).and_then(|at| others.get(at))
-            && let Err(error) = ask(&leader.peers, peer.id).await
+            && let Err(error) = request_member_list(&leader.peers, peer.id).await
         {
             tracing::debug!(peer = peer.id, %error, "a member did not list the members");
         }
     }
 }
 
-async fn ask(peers: &Peers, peer: RaftId) -> Result<(), ClusterError> {
-    let answer = peers.call(peer, methods::MEMBER_LIST, Bytes::new(), PAUSE).await?;
+async fn request_member_list(peers: &Peers, peer: RaftId) -> Result<(), ClusterError> {
+    let answer = peers.call(peer, methods::MEMBER_LIST, Bytes::new(), POLL_INTERVAL).await?;
     let MemberList { index, members } =
         serde_json::from_slice(&answer).map_err(|error| invalid(error.to_string()))?;
     let members = members.into_iter().map(TryInto::try_into).collect::<Result<Vec<_>, _>>();
@@ -56,7 +56,7 @@ async fn ask(peers: &Peers, peer: RaftId) -> Result<(), ClusterError> {
     Ok(())
 }
 
-pub(crate) fn answer(peers: &Peers) -> Result<Bytes, ClusterError> {
+pub(crate) fn encode_member_list(peers: &Peers) -> Result<Bytes, ClusterError> {
     // The index first, so that the list lacks no change up to it.
     let index = peers.catalogue.applied().index;
     let members = member_addresses(&peers.catalogue).iter().map(WrittenMember::from).collect();

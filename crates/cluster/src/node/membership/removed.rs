@@ -11,10 +11,10 @@ use crate::node::threads::health::Health;
 use crate::node::threads::progress::RaftProgress;
 
 /// The interval between checks of whether a majority rejects this node as a non-member.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of consecutive checks at which a majority must reject this node before it considers itself removed. One check is not enough,
 /// because a member that has just started may not have loaded its member list.
-const PATIENCE: u32 = 5;
+const CHECKS_BEFORE_REMOVAL: u32 = 5;
 
 /// Detects that this node was removed from the cluster, by tracking the members that reject it as a non-member.
 pub(crate) struct RemovalWatch {
@@ -31,15 +31,15 @@ impl RemovalWatch {
     }
 
     /// Records that a member refuses this node as a non-member.
-    pub(crate) fn refused(self: &Arc<Self>, by: RaftId) {
+    pub(crate) fn record_refusal(self: &Arc<Self>, by: RaftId) {
         self.members.lock().insert(by);
         if !self.any.swap(true, Ordering::Relaxed) {
-            tokio::spawn(judge(Arc::downgrade(self)));
+            tokio::spawn(stop_if_removed(Arc::downgrade(self)));
         }
     }
 
     /// Records a Raft message from a member, which shows that it treats this node as a member.
-    pub(crate) fn heard(&self, from: RaftId) {
+    pub(crate) fn record_message(&self, from: RaftId) {
         if self.any.load(Ordering::Relaxed) {
             let mut members = self.members.lock();
             members.remove(&from);
@@ -48,7 +48,7 @@ impl RemovalWatch {
     }
 
     /// The members that refuse this node, if they are the majority of the other voters.
-    fn majority(&self) -> Option<Vec<RaftId>> {
+    fn refusing_majority(&self) -> Option<Vec<RaftId>> {
         let voters = self.progress.detail().conf_state.voters;
         let refused = self.members.lock();
         let others = voters.iter().filter(|id| **id != self.id);
@@ -59,18 +59,18 @@ impl RemovalWatch {
 
 /// Stops this node if a majority of the other voters keeps rejecting it as a non-member. Returns early once no member rejects it. Polling
 /// is needed because each rejection is reported only once, possibly before this node knows the voters.
-async fn judge(watch: Weak<RemovalWatch>) {
+async fn stop_if_removed(watch: Weak<RemovalWatch>) {
     let mut looks = 0;
-    while looks < PATIENCE {
-        tokio::time::sleep(LOOK).await;
+    while looks < CHECKS_BEFORE_REMOVAL {
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(watch) = watch.upgrade() else { return };
         if !watch.any.load(Ordering::Relaxed) {
             return;
         }
-        looks = if watch.majority().is_some() { looks + 1 } else { 0 };
+        looks = if watch.refusing_majority().is_some() { looks + 1 } else { 0 };
     }
     let Some(watch) = watch.upgrade() else { return };
-    let by = watch.majority().unwrap_or_default();
+    let by = watch.refusing_majority().unwrap_or_default();
     watch.health.fail(format!(
         "has been removed from the cluster, according to members {by:?}; empty its data folder and let it join again"
     ));

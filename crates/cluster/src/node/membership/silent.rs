@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::catalogue::Role;
 use crate::ids::RaftId;
 use crate::node::membership::change::Membership;
-use crate::timer::next_period;
+use crate::timer::sleep_until_next_period;
 
 /// The interval between checks for unresponsive learners. It is shorter than the election timeout, at which Raft resets its "recently
 /// active" flags.
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Removes learners that have been unresponsive for `patience`, whenever this node is the leader. A zero `patience` disables removal.
 pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patience: Duration) {
@@ -19,10 +19,12 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patienc
     }
     let mut silences = Silences::default();
     loop {
-        next_period(LOOK).await;
+        sleep_until_next_period(CHECK_INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
         // One at a time, because another learner may answer during a removal.
-        let Some(member) = silences.look(&silent_learners(&membership), patience) else { continue };
+        let Some(member) = silences.check_timeouts(&silent_learners(&membership), patience) else {
+            continue;
+        };
         match membership.remove(member).await {
             Ok(()) => tracing::warn!(
                 member,
@@ -36,12 +38,12 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patienc
 /// Returns the permanent learners that respond to neither heartbeats nor Raft messages. Empty unless this node is the leader.
 fn silent_learners(membership: &Membership) -> Vec<RaftId> {
     let leader = &membership.leader;
-    if !leader.is_self() {
+    if !leader.is_leader() {
         return Vec::new();
     }
     let detail = leader.progress.detail();
     let is_heard = |id: RaftId| {
-        leader.peers.mesh.answers(id)
+        leader.peers.mesh.is_reachable(id)
             || detail.members.iter().any(|(member, _, active)| *member == id && *active)
     };
     let members = leader.peers.catalogue.members();
@@ -58,10 +60,10 @@ struct Silences(HashMap<RaftId, Duration>);
 impl Silences {
     /// Records which learners are `silent` at this check. Returns a learner that has been silent for `patience`, if any, and resets its
     /// timer.
-    fn look(&mut self, silent: &[RaftId], patience: Duration) -> Option<RaftId> {
+    fn check_timeouts(&mut self, silent: &[RaftId], patience: Duration) -> Option<RaftId> {
         self.0.retain(|id, _| silent.contains(id));
         for id in silent {
-            *self.0.entry(*id).or_default() += LOOK;
+            *self.0.entry(*id).or_default() += CHECK_INTERVAL;
         }
         let due = silent.iter().find(|id| self.0.get(id).is_some_and(|time| *time >= patience))?;
         self.0.remove(due);
@@ -77,7 +79,7 @@ mod tests {
     fn one_answer_begins_the_time_again() {
         let mut silences = Silences::default();
         let looks: [&[RaftId]; 6] = [&[4, 5], &[4, 5], &[5], &[4], &[4], &[4]];
-        let due = looks.map(|silent| silences.look(silent, LOOK * 3));
+        let due = looks.map(|silent| silences.check_timeouts(silent, CHECK_INTERVAL * 3));
         assert_eq!(due, [None, None, Some(5), None, None, Some(4)]);
     }
 }

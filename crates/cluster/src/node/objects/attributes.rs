@@ -26,16 +26,16 @@ use crate::transfer::AttributeSource;
 const _: () = assert!(MAX_ATTRIBUTES_BYTES <= MAX_CALL_BYTES);
 
 /// The timeout for fetching an object's attributes from one member.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
 /// and leases.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_CALLS: usize = 16;
 /// Maximum number of objects whose attributes are cached. The cache avoids fetching them twice: first for a reader, and again to store the
 /// local copy.
-const RECENT: usize = 64;
+const MAX_CACHED_OBJECTS: usize = 64;
 /// How long the receiver of an object copy retries fetching the attributes from the sender before it rejects the copy.
-const COPY_PATIENCE: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(50);
+const SENDER_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Fetches object attributes (metadata stored with the body) from other members, and serves their requests for attributes.
 pub(crate) struct AttributeExchange {
@@ -60,7 +60,7 @@ impl Recent {
     fn remember(&self, object: ObjectId, attributes: &Bytes) {
         let mut recent = self.0.lock();
         recent.retain(|(known, _)| *known != object);
-        recent.truncate(RECENT - 1);
+        recent.truncate(MAX_CACHED_OBJECTS - 1);
         recent.push_front((object, attributes.clone()));
     }
 }
@@ -70,14 +70,14 @@ impl AttributeExchange {
         Self {
             peers: replicas.peers.clone(),
             replicas,
-            turns: Semaphore::new(AT_ONCE),
+            turns: Semaphore::new(MAX_CONCURRENT_CALLS),
             recent: Recent::default(),
         }
     }
 
     /// Fetches an object's attributes (metadata stored with the body) from the nearest other member that has them. The result is empty if
     /// no other member has any.
-    pub(crate) async fn of(&self, entry: &ObjectEntry) -> Result<Bytes, ClusterError> {
+    pub(crate) async fn fetch(&self, entry: &ObjectEntry) -> Result<Bytes, ClusterError> {
         let object = entry.object;
         if !object.has_attributes() {
             return Ok(Bytes::new());
@@ -87,7 +87,7 @@ impl AttributeExchange {
         }
         let mut failure = None;
         for peer in self.peers.holders(entry) {
-            match self.ask_attributes(peer, object).await {
+            match self.fetch_from(peer, object).await {
                 Ok(found) if found.is_empty() => {}
                 Ok(found) => {
                     self.recent.remember(object, &found);
@@ -104,15 +104,16 @@ impl AttributeExchange {
         failure.map_or(Ok(none), Err)
     }
 
-    async fn ask_attributes(&self, peer: RaftId, object: ObjectId) -> Result<Bytes, ClusterError> {
+    async fn fetch_from(&self, peer: RaftId, object: ObjectId) -> Result<Bytes, ClusterError> {
         let asked = async {
             let _turn = self.turns.acquire().await;
             let number = Bytes::copy_from_slice(&object.to_bytes());
-            self.peers.call(peer, methods::ATTRIBUTES, number, PATIENCE).await
+            self.peers.call(peer, methods::ATTRIBUTES, number, FETCH_TIMEOUT).await
         };
-        let late = ClusterError::Timeout { what: "the attributes of an object", waited: PATIENCE };
-        let found = match timeout(PATIENCE, asked).await.unwrap_or(Err(late)) {
-            Err(ClusterError::Refused { reason }) if is_of_earlier_version(&reason) => Bytes::new(),
+        let late =
+            ClusterError::Timeout { what: "the attributes of an object", waited: FETCH_TIMEOUT };
+        let found = match timeout(FETCH_TIMEOUT, asked).await.unwrap_or(Err(late)) {
+            Err(ClusterError::Refused { reason }) if is_from_older_release(&reason) => Bytes::new(),
             answered => answered?,
         };
         if found.len() > MAX_ATTRIBUTES_BYTES {
@@ -125,11 +126,15 @@ impl AttributeExchange {
 
     /// Fetches the attributes of an object that `peer` is sending. On failure the copy must be rejected, because a copy without attributes
     /// could not replace the other copies.
-    async fn of_sender(&self, peer: RaftId, object: ObjectId) -> Result<Bytes, ClusterError> {
-        let deadline = Instant::now() + COPY_PATIENCE;
+    async fn fetch_from_sender(
+        &self,
+        peer: RaftId,
+        object: ObjectId,
+    ) -> Result<Bytes, ClusterError> {
+        let deadline = Instant::now() + SENDER_FETCH_TIMEOUT;
         loop {
-            match self.ask_attributes(peer, object).await {
-                Err(_) if Instant::now() + PAUSE < deadline => sleep(PAUSE).await,
+            match self.fetch_from(peer, object).await {
+                Err(_) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
                 answered => return answered,
             }
         }
@@ -141,7 +146,7 @@ impl AttributeExchange {
         entry: &ObjectEntry,
         mut sink: Box<dyn ObjectSink>,
     ) -> Result<(), StoreError> {
-        match self.of(entry).await {
+        match self.fetch(entry).await {
             Ok(attributes) if attributes.is_empty() => {}
             Ok(attributes) => sink.set_attributes(attributes)?,
             Err(error) => {
@@ -152,7 +157,7 @@ impl AttributeExchange {
     }
 
     /// Answers another member that asks for the attributes of an object of this node.
-    pub(crate) async fn answer(&self, payload: &[u8]) -> Result<Bytes, ClusterError> {
+    pub(crate) async fn handle_request(&self, payload: &[u8]) -> Result<Bytes, ClusterError> {
         let id = decode(payload)?;
         let Some((info, attributes)) = self.replicas.store.describe(id).await? else {
             return Ok(Bytes::new());
@@ -166,7 +171,7 @@ impl AttributeExchange {
 }
 
 /// Whether the error message `refusal` comes from an older release that lacks the attributes RPC, and so stores no attributes.
-fn is_of_earlier_version(refusal: &str) -> bool {
+fn is_from_older_release(refusal: &str) -> bool {
     refusal.contains(&format!("there is no {:?}", methods::ATTRIBUTES))
 }
 
@@ -188,7 +193,7 @@ impl AttributeSource for SenderAttributes {
             let Some(attributes) = self.0.upgrade() else {
                 return Err(ClusterError::Stopped { reason: "is being stopped".to_owned() });
             };
-            attributes.of_sender(peer, object).await
+            attributes.fetch_from_sender(peer, object).await
         })
     }
 }
@@ -212,22 +217,22 @@ mod tests {
     #[test]
     fn only_a_member_that_does_not_know_the_question_has_no_attributes() {
         // As version 0.1 puts it.
-        assert!(is_of_earlier_version(
+        assert!(is_from_older_release(
             r#"refused: there is no "attributes"; is the other node newer?"#
         ));
-        assert!(!is_of_earlier_version("this node is being stopped"));
+        assert!(!is_from_older_release("this node is being stopped"));
     }
 
     #[test]
     fn the_latest_answers_are_remembered() {
         let attributes = Recent::default();
         let object = |serial| ObjectId { node: 1, serial };
-        for serial in 0..=RECENT as u64 {
+        for serial in 0..=MAX_CACHED_OBJECTS as u64 {
             attributes.remember(object(serial), &Bytes::from(vec![1; 3]));
         }
         attributes.remember(object(1), &Bytes::from_static(b"again"));
         assert_eq!(attributes.get(object(0)), None);
         assert_eq!(attributes.get(object(1)).as_deref(), Some(&b"again"[..]));
-        assert_eq!(attributes.0.lock().len(), RECENT);
+        assert_eq!(attributes.0.lock().len(), MAX_CACHED_OBJECTS);
     }
 }

@@ -14,14 +14,15 @@ use crate::node::objects::replicas::Replicas;
 use crate::store::{ObjectInfo, StoreError};
 
 /// How long other members may take to store a copy after the put is answered.
-pub(crate) const LATE_COPIES: Duration = Duration::from_mins(1);
-/// The base delay for hedging: if replication takes longer than `HEDGE + body length / SLOW_RATE`, a copy is sent to one more member.
-const HEDGE: Duration = Duration::from_secs(1);
+pub(crate) const LATE_COPY_TIMEOUT: Duration = Duration::from_mins(1);
+/// The base delay for hedging: if replication takes longer than `HEDGE_DELAY + body length / SLOW_BYTES_PER_SEC`, a copy is sent to one
+/// more member.
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
 /// The transfer rate, in bytes per second, that is assumed when computing the hedging delay.
-const SLOW_RATE: u64 = 16 << 20;
+const SLOW_BYTES_PER_SEC: u64 = 16 << 20;
 /// Maximum number of members that a catalogue entry can list as holding a copy.
-const MOST: u8 = 64;
-const _: () = assert!(MOST as usize == limits::HOLDERS);
+const MAX_HOLDERS: u8 = 64;
+const _: () = assert!(MAX_HOLDERS as usize == limits::HOLDERS);
 
 /// Copies an object of this node to other members. Dropping it cancels the copies that are in progress.
 pub(crate) struct PutReplication {
@@ -55,7 +56,7 @@ impl PutReplication {
         late: &Arc<Semaphore>,
     ) -> Self {
         let peers = &replicas.peers;
-        let others = VecDeque::from(peers.for_copies());
+        let others = VecDeque::from(peers.copy_candidates());
         let mut copying = Self {
             replicas: replicas.clone(),
             object,
@@ -70,12 +71,13 @@ impl PutReplication {
             late: late.clone().try_acquire_owned().ok(),
         };
         for _ in 1..needed {
-            copying.begin_one();
+            copying.start_next_copy();
         }
         if copying.late.is_some() {
-            let answering = copying.others.iter().filter(|id| peers.mesh.answers(**id)).count();
+            let answering =
+                copying.others.iter().filter(|id| peers.mesh.is_reachable(**id)).count();
             for _ in 0..answering.min(copies.saturating_sub(needed)) {
-                copying.begin_one();
+                copying.start_next_copy();
             }
         }
         copying
@@ -88,7 +90,7 @@ impl PutReplication {
 
     /// Makes more copies after a membership change, until `needed` members hold the object. `holders` already have a copy. Returns the
     /// members that gained a copy.
-    pub(crate) async fn reach_more(
+    pub(crate) async fn add_copies(
         &mut self,
         holders: &[RaftId],
         needed: usize,
@@ -96,68 +98,74 @@ impl PutReplication {
         // Some have evicted the object or were removed.
         self.holders = holders.to_vec();
         self.failures = Failures::default();
-        let mut others = self.replicas.peers.for_copies();
+        let mut others = self.replicas.peers.copy_candidates();
         others.retain(|id| !self.holders.contains(id) && !self.asked.contains(id));
         self.others = others.into();
         while self.holders.len() + self.under_way.len() < needed && !self.others.is_empty() {
-            self.begin_one();
+            self.start_next_copy();
         }
-        self.reach(needed).await?;
+        self.wait_for_copies(needed).await?;
         Ok(self.holders.split_off(holders.len()))
     }
 
     /// Returns the target number of copies, capped at the maximum that a catalogue entry can record.
-    pub(crate) fn due(&self) -> u8 {
-        u8::try_from(self.due).map_or(MOST, |due| due.min(MOST))
+    pub(crate) fn target_copies(&self) -> u8 {
+        u8::try_from(self.due).map_or(MAX_HOLDERS, |due| due.min(MAX_HOLDERS))
     }
 
     /// Waits until `needed` members hold the object. Tries another member whenever a copy fails or is slow.
-    pub(crate) async fn reach(&mut self, needed: usize) -> Result<(), ClusterError> {
-        let patience = HEDGE + Duration::from_secs(self.info.len.unwrap_or(0) / SLOW_RATE);
+    pub(crate) async fn wait_for_copies(&mut self, needed: usize) -> Result<(), ClusterError> {
+        let patience =
+            HEDGE_DELAY + Duration::from_secs(self.info.len.unwrap_or(0) / SLOW_BYTES_PER_SEC);
         let mut hedge = std::pin::pin!(sleep(patience));
         while self.holders.len() < needed {
             tokio::select! {
                 copied = self.under_way.join_next() => match copied {
                     Some(copied) => {
-                        if !self.came(copied) {
-                            self.begin_one();
+                        if !self.record_copy_result(copied) {
+                            self.start_next_copy();
                         }
                     }
                     None => return Err(std::mem::take(&mut self.failures).error()),
                 },
                 () = &mut hedge, if !self.others.is_empty() => {
-                    self.begin_one();
+                    self.start_next_copy();
                     hedge.as_mut().reset(Instant::now() + patience);
                 }
             }
         }
         // Take copies that have just ended, to announce them together.
         while let Some(copied) = self.under_way.try_join_next() {
-            self.came(copied);
+            self.record_copy_result(copied);
         }
         Ok(())
     }
 
     /// Lets unfinished copies continue in the background after the put returns, or cancels them if the put has no background permit. The
     /// repair task makes up for missing copies.
-    pub(crate) fn go_on(mut self) {
+    pub(crate) fn continue_in_background(mut self) {
         // Without a permit, too many copies are under way already, and these are cancelled.
         if self.late.is_some() && !self.under_way.is_empty() {
             let runtime = self.replicas.runtime.clone();
-            runtime.spawn(async move { timeout(LATE_COPIES, self.rest()).await });
+            runtime.spawn(
+                async move { timeout(LATE_COPY_TIMEOUT, self.wait_for_late_copies()).await },
+            );
         }
     }
 
-    async fn rest(&mut self) {
+    async fn wait_for_late_copies(&mut self) {
         while let Some(copied) = self.under_way.join_next().await {
             if let Ok((peer, Ok(()))) = copied {
-                self.replicas.holdings.gained(peer, self.object);
+                self.replicas.holdings.report_gained(peer, self.object);
             }
         }
     }
 
     /// Records the end of a copy. Returns whether it succeeded.
-    fn came(&mut self, copied: Result<(RaftId, Result<(), ClusterError>), JoinError>) -> bool {
+    fn record_copy_result(
+        &mut self,
+        copied: Result<(RaftId, Result<(), ClusterError>), JoinError>,
+    ) -> bool {
         if let Ok((peer, result)) = &copied {
             self.asked.remove(peer);
             match result {
@@ -173,7 +181,7 @@ impl PutReplication {
     }
 
     /// Starts sending a copy to the next candidate member, if any is left.
-    fn begin_one(&mut self) {
+    fn start_next_copy(&mut self) {
         if let Some(peer) = self.others.pop_front() {
             self.asked.insert(peer);
             let replicas = self.replicas.clone();

@@ -4,10 +4,10 @@ use std::time::Duration;
 use crate::catalogue::{Expire, Op};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::clock::now_ms;
-use crate::timer::next_period;
+use crate::timer::sleep_until_next_period;
 
 /// How often a leader checks for expired objects. Expired objects are not served meanwhile.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of objects removed together.
 const MAX_BATCH: usize = 1024;
 
@@ -16,11 +16,11 @@ pub(crate) async fn run(leader: std::sync::Weak<LeaderClient>) {
     let mut more = false;
     loop {
         if !more {
-            next_period(LOOK).await;
+            sleep_until_next_period(CHECK_INTERVAL).await;
         }
         more = false;
         let Some(leader) = leader.upgrade() else { return };
-        if !leader.is_self() {
+        if !leader.is_leader() {
             continue;
         }
         let now_ms = now_ms();
@@ -29,7 +29,7 @@ pub(crate) async fn run(leader: std::sync::Weak<LeaderClient>) {
             continue;
         }
         let full = objects.len() == MAX_BATCH;
-        match leader.change(Op::Expire(Expire { now_ms, objects })).await {
+        match leader.propose(Op::Expire(Expire { now_ms, objects })).await {
             Ok(_) => more = full,
             Err(error) => {
                 tracing::debug!(%error, "expired objects could not be removed; trying again");

@@ -23,7 +23,7 @@ use tokio::time::{Sleep, sleep};
 
 use self::ended::FetchOutcome;
 use self::holders::HolderReader;
-use self::passage::{PassageChunks, pass};
+use self::passage::{PassageChunks, spawn_pass_through};
 use crate::catalogue::ObjectEntry;
 use crate::error::ClusterError;
 use crate::ids::ObjectId;
@@ -34,11 +34,11 @@ use crate::store::{ObjectInfo, ObjectSink, StoreError};
 /// Maximum number of objects fetched at a time.
 const MAX_FETCHES: usize = 256;
 /// Maximum number of pass-through transfers, each of which streams to one reader without storing the bytes locally.
-const MAX_PASSING: usize = 256;
+const MAX_PASS_THROUGHS: usize = 256;
 /// Maximum number of extra pass-through transfers for readers whose shared fetch has stalled.
-const MAX_SECOND: usize = 64;
+const MAX_HEDGED_TRANSFERS: usize = 64;
 /// How long a reader waits on a stalled shared fetch before it starts a separate transfer.
-const SECOND: Duration = Duration::from_secs(2);
+const HEDGE_DELAY: Duration = Duration::from_secs(2);
 
 /// The result of asking for an object that another member holds.
 #[derive(Debug)]
@@ -106,8 +106,8 @@ impl Arriving {
             let next = match along.reader.poll_next(cx) {
                 Poll::Ready(next) => next,
                 Poll::Pending => {
-                    ready!(along.poll_patience(cx));
-                    if let Some(chunks) = along.go_past(self.ended.as_ref()) {
+                    ready!(along.poll_hedge_delay(cx));
+                    if let Some(chunks) = along.start_hedged_transfer(self.ended.as_ref()) {
                         self.way = Way::Past(chunks);
                     }
                     continue;
@@ -117,7 +117,7 @@ impl Arriving {
             let error = match next {
                 Next::Bytes(bytes) => return Poll::Ready(Some(Ok(bytes))),
                 Next::Elsewhere if along.reader.arrival().outcome() == Some(false) => {
-                    match along.pass_on() {
+                    match along.start_pass_through() {
                         Ok(passing) => {
                             *self = passing;
                             continue;
@@ -137,25 +137,25 @@ impl Arriving {
     /// [`crate::Cluster::fetch_range`].
     pub async fn stored(&mut self) -> bool {
         match &mut self.ended {
-            Some(ended) => FetchOutcome::of(ended).await == FetchOutcome::Stored,
+            Some(ended) => FetchOutcome::wait_for(ended).await == FetchOutcome::Stored,
             None => false,
         }
     }
 }
 
 impl Along {
-    fn rest(&self) -> Range<u64> {
+    fn remaining_range(&self) -> Range<u64> {
         self.reader.at()..self.entry.len
     }
 
-    fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let arrived = || (self.reader.arrival().arrived(), Box::pin(sleep(SECOND)));
+    fn poll_hedge_delay(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let arrived = || (self.reader.arrival().arrived(), Box::pin(sleep(HEDGE_DELAY)));
         self.patience.get_or_insert_with(arrived).1.as_mut().poll(cx)
     }
 
     /// Starts a separate transfer for this reader after the shared fetch has timed out. Returns `None` if bytes have arrived meanwhile or
     /// the concurrency limit is reached.
-    fn go_past(
+    fn start_hedged_transfer(
         &mut self,
         ended: Option<&watch::Receiver<Option<FetchOutcome>>>,
     ) -> Option<PassageChunks> {
@@ -164,17 +164,23 @@ impl Along {
             return None;
         }
         let turn = self.fetches.second.clone().try_acquire_owned().ok()?;
-        Some(pass(&self.fetches.replicas, &self.entry, self.rest(), turn, ended.cloned()))
+        Some(spawn_pass_through(
+            &self.fetches.replicas,
+            &self.entry,
+            self.remaining_range(),
+            turn,
+            ended.cloned(),
+        ))
     }
 
     /// Switches this reader to a separate pass-through transfer, because the object will not be stored locally.
-    fn pass_on(&self) -> Result<Arriving, ClusterError> {
-        self.fetches.fetch_range(&self.entry, self.rest())
+    fn start_pass_through(&self) -> Result<Arriving, ClusterError> {
+        self.fetches.fetch_range(&self.entry, self.remaining_range())
     }
 
     fn failure(&self, ended: Option<&watch::Receiver<Option<FetchOutcome>>>) -> ClusterError {
         if ended.is_some_and(|ended| *ended.borrow() == Some(FetchOutcome::Failed)) {
-            return not_had(&self.entry);
+            return unavailable_error(&self.entry);
         }
         // The object is being fetched again.
         StoreError::Digest.into()
@@ -203,8 +209,8 @@ impl ObjectFetcher {
             replicas,
             attributes,
             here: Mutex::default(),
-            passing: Arc::new(Semaphore::new(MAX_PASSING)),
-            second: Arc::new(Semaphore::new(MAX_SECOND)),
+            passing: Arc::new(Semaphore::new(MAX_PASS_THROUGHS)),
+            second: Arc::new(Semaphore::new(MAX_HEDGED_TRANSFERS)),
         }
     }
 
@@ -225,15 +231,15 @@ impl ObjectFetcher {
     }
 
     /// Fetches an object without reading it. Returns `false` if it cannot be stored here.
-    pub(crate) async fn bring(
+    pub(crate) async fn prefetch(
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
     ) -> Result<bool, ClusterError> {
         let UnderWay { mut ended, .. } = self.begin_fetch(entry)?;
-        match FetchOutcome::of(&mut ended).await {
+        match FetchOutcome::wait_for(&mut ended).await {
             FetchOutcome::Stored => Ok(true),
             FetchOutcome::NoRoom => Ok(false),
-            FetchOutcome::Failed => Err(not_had(entry)),
+            FetchOutcome::Failed => Err(unavailable_error(entry)),
         }
     }
 
@@ -266,11 +272,14 @@ impl ObjectFetcher {
     ) -> Result<Arriving, ClusterError> {
         let turn = self.passing.clone().try_acquire_owned();
         let turn = turn.map_err(|_| ClusterError::Busy { what: "the queue of readers" })?;
-        Ok(Arriving { way: Way::Past(pass(&self.replicas, entry, range, turn, None)), ended: None })
+        Ok(Arriving {
+            way: Way::Past(spawn_pass_through(&self.replicas, entry, range, turn, None)),
+            ended: None,
+        })
     }
 
     /// Whether the local store has the object with the expected digest. Another fetch may have stored it since the reader's lookup.
-    async fn has(&self, entry: &ObjectEntry) -> bool {
+    async fn has_local_copy(&self, entry: &ObjectEntry) -> bool {
         let found = self.replicas.store.describe(entry.object).await;
         found.is_ok_and(|found| found.is_some_and(|(info, _)| info.digest == Some(entry.digest)))
     }
@@ -298,12 +307,12 @@ impl Fetch {
     async fn run(mut self) {
         let replicas = self.fetches.replicas.clone();
         let entry = self.entry.clone();
-        match self.bring().await {
+        match self.download().await {
             Ok(()) => {
                 self.how = FetchOutcome::Stored;
-                replicas.holdings.gained(replicas.peers.id, entry.object);
+                replicas.holdings.report_gained(replicas.peers.id, entry.object);
                 // The object may have been removed meanwhile.
-                replicas.forget_unless_known(vec![entry.object]).await;
+                replicas.delete_unreferenced(vec![entry.object]).await;
             }
             Err(NotBrought::NoRoom) => {
                 self.how = FetchOutcome::NoRoom;
@@ -315,10 +324,10 @@ impl Fetch {
         }
     }
 
-    async fn bring(&mut self) -> Result<(), NotBrought> {
+    async fn download(&mut self) -> Result<(), NotBrought> {
         let fetches = self.fetches.clone();
         let entry = self.entry.clone();
-        if fetches.has(&entry).await {
+        if fetches.has_local_copy(&entry).await {
             self.publisher.leave(true);
             return Ok(());
         }
@@ -341,12 +350,12 @@ impl Fetch {
             }
             // The received bytes were not the object. Readers that have some of them cannot continue.
             if self.publisher.arrival().arrived() > 0 {
-                self.begin_again();
+                self.reset_publisher();
             }
         }
     }
 
-    fn begin_again(&mut self) {
+    fn reset_publisher(&mut self) {
         let publisher = Publisher::default();
         if let Some(under_way) = self.fetches.here.lock().get_mut(&self.entry.object) {
             under_way.arrival = publisher.arrival().clone();
@@ -391,7 +400,7 @@ impl From<StoreError> for NotBrought {
     }
 }
 
-fn not_had(entry: &ObjectEntry) -> ClusterError {
+fn unavailable_error(entry: &ObjectEntry) -> ClusterError {
     let reason = format!("no member could send the bytes of {:?}", entry.key);
     ClusterError::Refused { reason }
 }

@@ -12,13 +12,13 @@ use crate::node::agreement::leader::LeaderClient;
 
 /// Capacity of the queue for reports of gained and lost copies. Excess reports are dropped. A lost copy is reported again when a reader
 /// fails to find it.
-const MAX_NEWS: usize = 16_384;
+const MAX_QUEUED_REPORTS: usize = 16_384;
 /// Maximum number of gained or lost copies that one Raft command reports.
 const MAX_BATCH: usize = 2048;
 /// How long reports of gained and lost copies are collected into one batch.
-const GATHER: Duration = Duration::from_millis(50);
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// The delay before a failed report is retried.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What happened to a member's copy of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,19 +43,19 @@ pub(crate) struct CopyReporter(mpsc::Sender<CopyReport>);
 
 impl CopyReporter {
     pub(crate) fn new() -> (Self, mpsc::Receiver<CopyReport>) {
-        let (sender, receiver) = mpsc::channel(MAX_NEWS);
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_REPORTS);
         (Self(sender), receiver)
     }
 
-    pub(crate) fn gained(&self, node: RaftId, object: ObjectId) {
+    pub(crate) fn report_gained(&self, node: RaftId, object: ObjectId) {
         let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Gained });
     }
 
-    pub(crate) fn lost(&self, node: RaftId, object: ObjectId) {
+    pub(crate) fn report_lost(&self, node: RaftId, object: ObjectId) {
         let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Lost });
     }
 
-    pub(crate) fn damaged(&self, node: RaftId, object: ObjectId) {
+    pub(crate) fn report_damaged(&self, node: RaftId, object: ObjectId) {
         let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Damaged });
     }
 }
@@ -64,15 +64,15 @@ impl CopyReporter {
 pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<CopyReport>) {
     let mut batch = Vec::new();
     while news.recv_many(&mut batch, MAX_BATCH).await > 0 {
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(BATCH_DELAY).await;
         while batch.len() < MAX_BATCH {
             let Ok(more) = news.try_recv() else { break };
             batch.push(more);
         }
-        for holders in sorted(&batch) {
+        for holders in group_by_member(&batch) {
             // Reports are retried until the log has them, because a copy that the catalogue does not list is of no use.
             while let Some(leader) = leader.upgrade() {
-                match leader.change(Op::Holders(holders.clone())).await {
+                match leader.propose(Op::Holders(holders.clone())).await {
                     Ok(_) | Err(ClusterError::Stopped { .. } | ClusterError::Config { .. }) => {
                         break;
                     }
@@ -81,7 +81,7 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<Cop
                     }
                 }
                 drop(leader);
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
         batch.clear();
@@ -89,7 +89,7 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<Cop
 }
 
 /// Groups `batch` into one command per member, keeping the latest report for each copy.
-fn sorted(batch: &[CopyReport]) -> Vec<Holders> {
+fn group_by_member(batch: &[CopyReport]) -> Vec<Holders> {
     let mut last: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
     for CopyReport { node, object, fate } in batch {
         let last_fate = last.entry((*node, *object)).or_insert(*fate);
@@ -123,7 +123,7 @@ mod tests {
     fn the_last_report_about_a_copy_wins() {
         let object = |serial| ObjectId { node: 1, serial };
         let news = |node, serial, fate| CopyReport { node, object: object(serial), fate };
-        let reports = sorted(&[
+        let reports = group_by_member(&[
             news(2, 1, Fate::Gained),
             news(1, 1, Fate::Gained),
             news(2, 1, Fate::Lost),

@@ -11,7 +11,7 @@ use crate::catalogue::{
 };
 use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
-use crate::node::agreement::leader::{LeaderClient, encode, refused};
+use crate::node::agreement::leader::{LeaderClient, encode, refusal_error};
 use crate::node::clock::now_ms;
 use crate::node::objects::copying::PutReplication;
 use crate::node::objects::replicas::Replicas;
@@ -22,7 +22,7 @@ use crate::store::ObjectInfo;
 
 /// Maximum number of times that a put rechecks how many copies a majority needs. Membership changes can raise that number, one member at a
 /// time.
-const COMPLETED: usize = 8;
+const MAX_MAJORITY_CHECKS: usize = 8;
 
 /// The result of a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,31 +59,37 @@ impl ObjectWriter {
     ) -> Result<PutOutcome, ClusterError> {
         let begun = Instant::now();
         let info = Arc::new(info);
-        let mut copying = match self.gather(object, &info).await {
+        let mut copying = match self.replicate_to_majority(object, &info).await {
             Ok(copying) => copying,
             Err(error) => {
-                self.replicas.forget_unless_known(vec![object]).await;
+                self.replicas.delete_unreferenced(vec![object]).await;
                 return Err(error);
             }
         };
-        let put = put_of(object, &info, condition, copying.holders().to_vec(), copying.due());
+        let put = build_put_command(
+            object,
+            &info,
+            condition,
+            copying.holders().to_vec(),
+            copying.target_copies(),
+        );
         let announced = match self.room.admit(&self.leader, &put).await {
             Ok(_permit) => self.announce(put).await,
             Err(error) => {
-                self.replicas.forget_unless_known(vec![object]).await;
+                self.replicas.delete_unreferenced(vec![object]).await;
                 return Err(error);
             }
         };
         let stored = match announced {
             Ok(PutOutcome::Failed) => {
-                self.replicas.forget_unless_known(vec![object]).await;
+                self.replicas.delete_unreferenced(vec![object]).await;
                 return Ok(PutOutcome::Failed);
             }
-            Ok(_) => self.complete(object, &mut copying).await,
+            Ok(_) => self.ensure_majority(object, &mut copying).await,
             // It is not known whether the put happened, so the bytes stay. If it did not, the sweep deletes them.
             Err(error) => return Err(error),
         };
-        copying.go_on();
+        copying.continue_in_background();
         // The put has happened, but with too few copies: losing as many members as the cluster tolerates could lose the object.
         stored.map_err(|error| {
             tracing::debug!(%error, "members were added during a put, and not enough of them stored the object");
@@ -96,9 +102,10 @@ impl ObjectWriter {
     ///
     /// # Errors
     /// [`ClusterError::Config`] with the field that is over its limit.
-    pub(crate) fn check(&self, info: &ObjectInfo) -> Result<(), ClusterError> {
+    pub(crate) fn check_limits(&self, info: &ObjectInfo) -> Result<(), ClusterError> {
         let request = RequestId { node: self.leader.id(), boot: 0, serial: 0 };
-        let put = put_of(ObjectId { node: 0, serial: 0 }, info, Condition::Any, Vec::new(), 0);
+        let put =
+            build_put_command(ObjectId { node: 0, serial: 0 }, info, Condition::Any, Vec::new(), 0);
         encode(&Command { request, op: Op::Put(put) }, &[]).map(drop)
     }
 
@@ -110,14 +117,14 @@ impl ObjectWriter {
         condition: Condition,
     ) -> Result<Option<bool>, ClusterError> {
         let op = Op::Remove(Remove { key: key.to_owned(), condition, now_ms: now_ms() });
-        let SettledCommand { index, outcome } = self.leader.change(op).await?;
+        let SettledCommand { index, outcome } = self.leader.propose(op).await?;
         match outcome {
             Outcome::Removed(removed) => {
-                self.leader.released(index).await?;
+                self.leader.wait_released(index).await?;
                 Ok(Some(removed))
             }
             Outcome::Failed => Ok(None),
-            other => Err(refused(&other)),
+            other => Err(refusal_error(&other)),
         }
     }
 
@@ -125,13 +132,13 @@ impl ObjectWriter {
     /// one.
     pub(crate) async fn purge(&self, scope: PurgeScope, value: &str) -> Result<u64, ClusterError> {
         let op = Op::Purge(Purge { scope, value: value.to_owned() });
-        let SettledCommand { index, outcome } = self.leader.change(op).await?;
+        let SettledCommand { index, outcome } = self.leader.propose(op).await?;
         match outcome {
             Outcome::Purged(count) => {
-                self.leader.released(index).await?;
+                self.leader.wait_released(index).await?;
                 Ok(count)
             }
-            other => Err(refused(&other)),
+            other => Err(refusal_error(&other)),
         }
     }
 
@@ -144,13 +151,14 @@ impl ObjectWriter {
     ) -> Result<u64, ClusterError> {
         let op = purge
             .map_or(Op::Noop, |(scope, value)| Op::Purge(Purge { scope, value: value.to_owned() }));
-        let SettledCommand { index, outcome } = self.leader.change_with(op, attachment).await?;
+        let SettledCommand { index, outcome } =
+            self.leader.propose_with_attachment(op, attachment).await?;
         let count = match outcome {
             Outcome::Purged(count) => count,
             Outcome::Done => 0,
-            other => return Err(refused(&other)),
+            other => return Err(refusal_error(&other)),
         };
-        self.leader.released(index).await.map(|()| count)
+        self.leader.wait_released(index).await.map(|()| count)
     }
 
     /// Asks every member to mark its matching cached data as stale, through [`crate::Observer::purging_softly`]. Objects in the catalogue
@@ -161,17 +169,17 @@ impl ObjectWriter {
         value: &str,
     ) -> Result<(), ClusterError> {
         // The state machine refuses a soft purge only once it knows a later start of this member.
-        match self.leader.change(Op::Noop).await?.outcome {
+        match self.leader.propose(Op::Noop).await?.outcome {
             Outcome::Done => {}
-            other => return Err(refused(&other)),
+            other => return Err(refusal_error(&other)),
         }
         let op = Op::Purge(Purge { scope, value: value.to_owned() });
-        let SettledCommand { index, .. } = self.leader.change_softly(op).await?;
-        self.leader.released(index).await
+        let SettledCommand { index, .. } = self.leader.propose_soft_purge(op).await?;
+        self.leader.wait_released(index).await
     }
 
     /// Replicates the object until it has as many copies as a majority of the voters.
-    async fn gather(
+    async fn replicate_to_majority(
         &self,
         object: ObjectId,
         info: &Arc<ObjectInfo>,
@@ -180,32 +188,32 @@ impl ObjectWriter {
             let what = "an object is announced with its length and digest".to_owned();
             return Err(ClusterError::Config { what });
         }
-        let needed = self.needed();
+        let needed = self.required_copies();
         let mut copying =
             PutReplication::begin(&self.replicas, object, info, needed, self.copies, &self.late);
-        copying.reach(needed).await?;
+        copying.wait_for_copies(needed).await?;
         Ok(copying)
     }
 
     /// Proposes the put. After an error, it may or may not have taken effect.
     async fn announce(&self, put: Put) -> Result<PutOutcome, ClusterError> {
-        match self.leader.change(Op::Put(put)).await?.outcome {
+        match self.leader.propose(Op::Put(put)).await?.outcome {
             Outcome::Put { replaced: true } => Ok(PutOutcome::Replaced),
             Outcome::Put { replaced: false } => Ok(PutOutcome::Created),
             Outcome::Failed => Ok(PutOutcome::Failed),
-            other => Err(refused(&other)),
+            other => Err(refusal_error(&other)),
         }
     }
 
     /// Makes any further copies that a majority needs because membership changed during the put. Records the new copies in the log before
     /// the put returns.
-    async fn complete(
+    async fn ensure_majority(
         &self,
         object: ObjectId,
         copying: &mut PutReplication,
     ) -> Result<(), ClusterError> {
-        for _ in 0..COMPLETED {
-            let needed = self.needed();
+        for _ in 0..MAX_MAJORITY_CHECKS {
+            let needed = self.required_copies();
             // The object has been removed meanwhile, so no copy is missing.
             let Some(entry) = self.peers.catalogue.by_object(object) else {
                 return Ok(());
@@ -213,10 +221,10 @@ impl ObjectWriter {
             if entry.holders.len() >= needed {
                 return Ok(());
             }
-            for node in copying.reach_more(&entry.holders, needed).await? {
+            for node in copying.add_copies(&entry.holders, needed).await? {
                 let gained = vec![object];
                 let holders = Holders { node, gained, lost: Vec::new(), damaged: Vec::new() };
-                self.leader.change(Op::Holders(holders)).await?;
+                self.leader.propose(Op::Holders(holders)).await?;
             }
         }
         Err(ClusterError::NoQuorum { waited: Duration::ZERO })
@@ -224,7 +232,7 @@ impl ObjectWriter {
 
     /// Returns how many copies a put needs: a majority of the voters in the locally applied configuration. For a joint configuration, this
     /// is the larger of the two majorities.
-    fn needed(&self) -> usize {
+    fn required_copies(&self) -> usize {
         let catalogue = &self.peers.catalogue;
         let majority = |voters: usize| voters.max(1) / 2 + 1;
         match decode_conf_state(catalogue.conf_state()) {
@@ -236,7 +244,7 @@ impl ObjectWriter {
 }
 
 /// Builds the command that adds an object to the catalogue. Fields that are not known yet are left empty.
-fn put_of(
+fn build_put_command(
     object: ObjectId,
     info: &ObjectInfo,
     condition: Condition,

@@ -9,7 +9,7 @@ use crate::node::agreement::leader::LeaderClient;
 use crate::node::clock::now_ms;
 
 /// How long a read may wait for a majority.
-const PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How current a read must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,6 +39,6 @@ pub(crate) async fn read(
     {
         return Ok(Some(entry));
     }
-    leader.barrier(PATIENCE).await?;
+    leader.read_barrier(READ_TIMEOUT).await?;
     Ok(catalogue.get(key))
 }

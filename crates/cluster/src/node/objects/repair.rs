@@ -3,9 +3,10 @@
 //! The catalogue knows the missing copies ([`ObjectEntry::missing`]): those that a put did not make, those of a removed member, and damaged
 //! ones. A member that does not answer for long counts as lost. Then all entries are checked for copies that it holds.
 //!
-//! One member repairs each object: the holder with the lowest number that answers. It copies one object at a time, no faster than [`RATE`],
-//! to members that every node would choose alike. After a failure it tries again when the members or their reachability change. Otherwise
-//! it waits, at first [`AGAIN`], then twice as long after each failure, up to the time after which a member counts as lost.
+//! One member repairs each object: the holder with the lowest number that answers. It copies one object at a time, no faster than
+//! [`MAX_BYTES_PER_SEC`], to members that every node would choose alike. After a failure it tries again when the members or their
+//! reachability change. Otherwise it waits, at first [`INITIAL_RETRY_DELAY`], then twice as long after each failure, up to the time after
+//! which a member counts as lost.
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -19,27 +20,28 @@ use tokio::time::{Instant, sleep};
 use crate::catalogue::{Catalogue, ObjectEntry};
 use crate::ids::{ObjectId, RaftId};
 use crate::node::clock::now_ms;
-use crate::node::objects::copying::LATE_COPIES;
+use crate::node::objects::copying::LATE_COPY_TIMEOUT;
 use crate::node::objects::replicas::Replicas;
 use crate::node::peers::directory::Peers;
 use crate::node::threads::health::Health;
 use crate::store::ObjectInfo;
 
 /// Maximum number of objects that are checked without a pause.
-const AT_ONCE: usize = 256;
-const PAUSE: Duration = Duration::from_millis(10);
+const MAX_BATCH: usize = 256;
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// How often the reachability of the members is checked.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The initial delay before a failed repair is retried.
-const AGAIN: Duration = Duration::from_secs(5);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum repair rate in bytes per second, averaged over several objects.
-const RATE: u64 = 64 << 20;
+const MAX_BYTES_PER_SEC: u64 = 64 << 20;
 /// Objects that expire within this many milliseconds are not repaired.
-const SOON_MS: u64 = 60_000;
-/// Repair of newly missing copies is delayed by `repair_after / GATHER_PART`, clamped between `GATHER_LEAST` and [`LATE_COPIES`].
-const GATHER_PART: u32 = 10;
+const MIN_REMAINING_TTL_MS: u64 = 60_000;
+/// Repair of newly missing copies is delayed by `repair_after / REPAIR_DELAY_DIVISOR`, clamped between `MIN_REPAIR_DELAY` and
+/// [`LATE_COPY_TIMEOUT`].
+const REPAIR_DELAY_DIVISOR: u32 = 10;
 /// The minimum delay before newly missing copies are repaired.
-const GATHER_LEAST: Duration = Duration::from_secs(1);
+const MIN_REPAIR_DELAY: Duration = Duration::from_secs(1);
 
 /// Makes missing copies.
 pub(crate) struct Repairer {
@@ -59,7 +61,7 @@ pub(crate) struct RepairProgress {
 
 impl RepairProgress {
     /// Wakes the repair task after a membership change.
-    pub(crate) fn news(&self) {
+    pub(crate) fn notify_members_changed(&self) {
         self.news.notify_one();
     }
 
@@ -75,66 +77,69 @@ pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
     if patience.is_zero() {
         return;
     }
-    let Some(progress) = going(&repairer).map(|running| running.progress.clone()) else { return };
-    let gather = (patience / GATHER_PART).clamp(GATHER_LEAST, LATE_COPIES);
+    let Some(progress) = upgrade_if_running(&repairer).map(|running| running.progress.clone())
+    else {
+        return;
+    };
+    let gather = (patience / REPAIR_DELAY_DIVISOR).clamp(MIN_REPAIR_DELAY, LATE_COPY_TIMEOUT);
     let mut watch = Watch::new(patience);
     loop {
         tokio::select! {
             () = progress.news.notified() => {}
-            () = sleep(LOOK.min(gather)) => {}
+            () = sleep(CHECK_INTERVAL.min(gather)) => {}
         }
-        let Some(running) = going(&repairer) else { return };
-        watch.look(&running.peers);
+        let Some(running) = upgrade_if_running(&repairer) else { return };
+        watch.check_members(&running.peers);
         let known = running.peers.catalogue.applied().index;
-        let due = watch.due(&running.peers.catalogue);
+        let due = watch.is_repair_due(&running.peers.catalogue);
         drop(running);
         if !due {
             continue;
         }
         // Meanwhile, a restarting node may return, and copies under way may arrive.
         sleep(gather).await;
-        let Some(running) = going(&repairer) else { return };
-        watch.look(&running.peers);
+        let Some(running) = upgrade_if_running(&repairer) else { return };
+        watch.check_members(&running.peers);
         drop(running);
-        if work(&repairer, &mut watch, known).await.is_none() {
+        if run_repair_pass(&repairer, &mut watch, known).await.is_none() {
             return;
         }
     }
 }
 
 /// The repairer, unless the node is stopping.
-fn going(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
+fn upgrade_if_running(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
     repairer.upgrade().filter(|repairer| !repairer.health.is_stopping())
 }
 
 /// Repairs the under-replicated objects up to log index `known`. If a member was lost, also scans the whole catalogue. Returns `None` if
 /// the node is stopping.
-async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Option<()> {
-    let mut after = watch.begin();
+async fn run_repair_pass(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Option<()> {
+    let mut after = watch.begin_pass();
     // Newer objects are left for the next pass, so that this one ends.
-    while after < known && !watch.interrupted() {
-        let running = going(repairer)?;
+    while after < known && !watch.is_interrupted() {
+        let running = upgrade_if_running(repairer)?;
         let range = (Bound::Excluded(after), Bound::Included(known));
-        let page = running.peers.catalogue.short(range, AT_ONCE);
-        after = page.get(AT_ONCE - 1).map_or(known, |last| last.index);
-        running.mend_all(page, watch).await;
+        let page = running.peers.catalogue.short(range, MAX_BATCH);
+        after = page.get(MAX_BATCH - 1).map_or(known, |last| last.index);
+        running.repair_all(page, watch).await;
         drop(running);
-        sleep(PAUSE).await;
+        sleep(BATCH_DELAY).await;
     }
     watch.seen = watch.seen.max(after);
     while let Walk::Due(key) = &watch.walk
         && !watch.news
     {
-        let running = going(repairer)?;
-        let page = running.peers.catalogue.list("", key.as_deref(), AT_ONCE);
-        let last = page.get(AT_ONCE - 1).map(|last| last.key.clone());
+        let running = upgrade_if_running(repairer)?;
+        let page = running.peers.catalogue.list("", key.as_deref(), MAX_BATCH);
+        let last = page.get(MAX_BATCH - 1).map(|last| last.key.clone());
         watch.walk = last.map_or(Walk::Done, |last| Walk::Due(Some(last)));
-        watch.again |= running.mend_all(page, watch).await;
+        watch.again |= running.repair_all(page, watch).await;
         drop(running);
-        sleep(PAUSE).await;
+        sleep(BATCH_DELAY).await;
     }
-    let left = !going(repairer)?.peers.catalogue.short(..=known, 1).is_empty();
-    watch.done(left);
+    let left = !upgrade_if_running(repairer)?.peers.catalogue.short(..=known, 1).is_empty();
+    watch.finish_pass(left);
     Some(())
 }
 
@@ -191,10 +196,10 @@ impl Watch {
         }
     }
 
-    fn look(&mut self, peers: &Peers) {
+    fn check_members(&mut self, peers: &Peers) {
         let mut others = peers.by_distance();
         others.sort_unstable();
-        let answering = others.iter().copied().filter(|id| peers.mesh.answers(*id)).collect();
+        let answering = others.iter().copied().filter(|id| peers.mesh.is_reachable(*id)).collect();
         let fell_short = peers.catalogue.fell_short();
         self.silent.retain(|id, _| others.contains(id));
         for id in &others {
@@ -222,23 +227,23 @@ impl Watch {
     }
 
     /// Whether failed repairs should be retried now, because the cluster's state has changed or the backoff has elapsed.
-    fn retries(&self) -> bool {
+    fn should_retry(&self) -> bool {
         self.news || self.tried.elapsed() >= self.wait
     }
 
     /// Whether a repair run is due: copies are missing or a full scan is pending, and at least one other member is reachable.
-    fn due(&mut self, catalogue: &Catalogue) -> bool {
-        if self.again && self.retries() && self.walk == Walk::Done {
+    fn is_repair_due(&mut self, catalogue: &Catalogue) -> bool {
+        if self.again && self.should_retry() && self.walk == Walk::Done {
             self.walk = Walk::Due(None);
         }
-        let from = if self.retries() { 0 } else { self.seen + 1 };
+        let from = if self.should_retry() { 0 } else { self.seen + 1 };
         !self.answering.is_empty()
             && (self.walk != Walk::Done || !catalogue.short(from.., 1).is_empty())
     }
 
     /// Starts a repair run. Returns the log index up to which objects were already checked, or 0 if failed repairs are to be retried.
-    fn begin(&mut self) -> u64 {
-        self.retried = self.retries();
+    fn begin_pass(&mut self) -> u64 {
+        self.retried = self.should_retry();
         if std::mem::take(&mut self.news) {
             self.wait = Duration::ZERO;
         }
@@ -249,16 +254,16 @@ impl Watch {
     }
 
     /// Whether a change among the members requires the current repair run to stop early.
-    fn interrupted(&self) -> bool {
+    fn is_interrupted(&self) -> bool {
         self.news || self.walk != Walk::Done
     }
 
     /// Finishes a repair run. `left` is true if copies are still missing.
-    fn done(&mut self, left: bool) {
+    fn finish_pass(&mut self, left: bool) {
         // New failures must not delay the repetition of older ones.
         if self.retried {
             self.tried = Instant::now();
-            let longer = (self.wait * 2).max(AGAIN).min(self.patience);
+            let longer = (self.wait * 2).max(INITIAL_RETRY_DELAY).min(self.patience);
             self.wait = if left || self.again { longer } else { Duration::ZERO };
         }
     }
@@ -279,14 +284,18 @@ enum Mended {
 
 impl Repairer {
     /// Repairs these objects. Returns whether a repair failed.
-    async fn mend_all(self: &Arc<Self>, entries: Vec<Arc<ObjectEntry>>, watch: &mut Watch) -> bool {
+    async fn repair_all(
+        self: &Arc<Self>,
+        entries: Vec<Arc<ObjectEntry>>,
+        watch: &mut Watch,
+    ) -> bool {
         let mut failed = false;
         for entry in entries {
-            let mended = self.mend(entry.object, watch).await;
+            let mended = self.repair_object(entry.object, watch).await;
             failed |= matches!(mended, Mended::Failed | Mended::Nowhere);
             if matches!(mended, Mended::Failed | Mended::Made) {
                 // The members may have changed during the copy.
-                watch.look(&self.peers);
+                watch.check_members(&self.peers);
                 if self.health.is_stopping() {
                     break;
                 }
@@ -296,18 +305,18 @@ impl Repairer {
     }
 
     /// Makes the missing copies of an object, if that is this member's task.
-    async fn mend(self: &Arc<Self>, object: ObjectId, watch: &Watch) -> Mended {
+    async fn repair_object(self: &Arc<Self>, object: ObjectId, watch: &Watch) -> Mended {
         // Read the present entry, because earlier copies took time.
         let Replicas { peers, store, holdings, .. } = &*self.replicas;
         let Some(entry) = peers.catalogue.by_object(object) else { return Mended::Nothing };
         let members: Vec<_> = peers.catalogue.members().iter().map(|member| member.id).collect();
-        let answers = |id: RaftId| id == peers.id || peers.mesh.answers(id);
+        let answers = |id: RaftId| id == peers.id || peers.mesh.is_reachable(id);
         let there = |id: &RaftId| members.contains(id) && !watch.lost.contains(id);
         let holders: Vec<_> = entry.holders.iter().copied().filter(there).collect();
         let available = members.iter().filter(|id| there(id)).count();
         let missing = entry.due().min(available).saturating_sub(holders.len());
         let mine = holders.iter().copied().find(|id| answers(*id)) == Some(peers.id);
-        if missing == 0 || !mine || !entry.live(now_ms().saturating_add(SOON_MS)) {
+        if missing == 0 || !mine || !entry.live(now_ms().saturating_add(MIN_REMAINING_TTL_MS)) {
             return Mended::Nothing;
         }
         let mut targets: Vec<_> = members
@@ -321,17 +330,19 @@ impl Repairer {
             Ok(Some(_)) => {}
             // The copy was evicted, and the catalogue does not know yet. The next holder makes the missing copies.
             Ok(None) => {
-                holdings.lost(peers.id, object);
+                holdings.report_lost(peers.id, object);
                 return Mended::Failed;
             }
             // The copy may exist nevertheless.
             Err(error) => {
                 tracing::debug!(key = %entry.key, %error, "the local copy of an object could not be opened for repair");
-                self.count(false);
+                self.count_copy(false);
                 return Mended::Failed;
             }
         }
-        targets.sort_unstable_by_key(|id| (peers.is_learner(*id), Reverse(weight(object, *id))));
+        targets.sort_unstable_by_key(|id| {
+            (peers.is_learner(*id), Reverse(rendezvous_hash(object, *id)))
+        });
         self.copy_to_some(&targets, &entry, missing).await
     }
 
@@ -348,10 +359,10 @@ impl Repairer {
                 break;
             }
             let copied = self.replicas.copy_to(*target, entry.object, &info).await;
-            self.count(copied.is_ok());
+            self.count_copy(copied.is_ok());
             match copied {
                 Ok(()) => {
-                    self.replicas.holdings.gained(*target, entry.object);
+                    self.replicas.holdings.report_gained(*target, entry.object);
                     wanted -= 1;
                 }
                 Err(error) => {
@@ -363,19 +374,19 @@ impl Repairer {
         if wanted == 0 { Mended::Made } else { Mended::Failed }
     }
 
-    fn count(&self, made: bool) {
+    fn count_copy(&self, made: bool) {
         let RepairProgress { made: good, failed, .. } = &*self.progress;
         if made { good } else { failed }.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Sleeps after a copy of `len` bytes, to limit repair traffic to [`RATE`].
+/// Sleeps after a copy of `len` bytes, to limit repair traffic to [`MAX_BYTES_PER_SEC`].
 async fn pace(len: u64) {
-    sleep(Duration::from_millis(len.saturating_mul(1000) / RATE)).await;
+    sleep(Duration::from_millis(len.saturating_mul(1000) / MAX_BYTES_PER_SEC)).await;
 }
 
 /// Computes the rendezvous hash of `object` for `member`. Repair prefers the members with the highest values, which spreads copies evenly.
-fn weight(object: ObjectId, member: RaftId) -> u64 {
+fn rendezvous_hash(object: ObjectId, member: RaftId) -> u64 {
     let mut hash = 0x9e37_79b9_7f4a_7c15_u64;
     for word in [object.node, object.serial, member] {
         hash = (hash ^ word).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -395,7 +406,7 @@ mod tests {
             .into_iter()
             .map(|left| {
                 watch.retried = true;
-                watch.done(left);
+                watch.finish_pass(left);
                 watch.wait.as_secs()
             })
             .collect();
@@ -404,11 +415,11 @@ mod tests {
         watch.news = false;
         watch.wait = Duration::from_hours(1);
         let tried = watch.tried;
-        assert_eq!(watch.begin(), 7, "only what is new");
-        watch.done(true);
+        assert_eq!(watch.begin_pass(), 7, "only what is new");
+        watch.finish_pass(true);
         assert_eq!(watch.tried, tried, "which puts nothing off");
         watch.news = true;
-        assert_eq!((watch.begin(), watch.wait), (0, Duration::ZERO), "everything, at once");
+        assert_eq!((watch.begin_pass(), watch.wait), (0, Duration::ZERO), "everything, at once");
     }
 
     #[test]
@@ -416,10 +427,10 @@ mod tests {
         let mut watch = Watch::new(Duration::from_secs(18));
         watch.again = true;
         watch.walk = Walk::Due(Some("k".into()));
-        watch.begin();
+        watch.begin_pass();
         assert!(watch.again, "it goes on where it was interrupted");
         watch.walk = Walk::Due(None);
-        watch.begin();
+        watch.begin_pass();
         assert!(!watch.again, "it begins anew");
     }
 
@@ -428,7 +439,7 @@ mod tests {
         let mut chosen = [0_u32; 4];
         for serial in 0..4000 {
             let object = ObjectId { node: 1, serial };
-            let best = (0..4).max_by_key(|member| weight(object, *member)).unwrap_or(0);
+            let best = (0..4).max_by_key(|member| rendezvous_hash(object, *member)).unwrap_or(0);
             chosen[usize::try_from(best).unwrap_or(0)] += 1;
         }
         assert!(chosen.iter().all(|count| (800..1200).contains(count)), "{chosen:?}");

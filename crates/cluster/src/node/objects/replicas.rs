@@ -35,7 +35,7 @@ impl Replicas {
     }
 
     /// Deletes the bytes of those objects that the catalogue does not have.
-    pub(crate) async fn forget_unless_known(&self, objects: Vec<ObjectId>) {
+    pub(crate) async fn delete_unreferenced(&self, objects: Vec<ObjectId>) {
         let catalogue = &self.peers.catalogue;
         let unknown: Vec<_> =
             objects.into_iter().filter(|id| catalogue.by_object(*id).is_none()).collect();

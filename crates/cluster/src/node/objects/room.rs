@@ -11,13 +11,13 @@ use tokio::time::timeout;
 
 use crate::catalogue::{Holders, Op, Put, entry_memory, limits};
 use crate::error::ClusterError;
-use crate::node::agreement::leader::{DEADLINE, LeaderClient};
+use crate::node::agreement::leader::{LeaderClient, PROPOSAL_TIMEOUT};
 
 /// Maximum memory in bytes of the catalogue entries that one member has proposed but not yet applied. Each member can overshoot the
 /// catalogue's memory limit by this amount.
 const IN_FLIGHT_BYTES: u32 = 1 << 20;
 /// Extra bytes that each eviction frees, so that not every put has to evict.
-const SPARE_BYTES: u64 = 512 << 10;
+const EXTRA_EVICTION_BYTES: u64 = 512 << 10;
 
 /// Enforces the catalogue's memory limit on this member's puts.
 pub(crate) struct CatalogueRoom {
@@ -56,7 +56,7 @@ impl CatalogueRoom {
             let permit = self.in_flight.acquire_many(bytes).await.map_err(|_| busy())?;
             self.evict(leader).await.map(|()| permit)
         };
-        timeout(DEADLINE, admitted).await.unwrap_or_else(|_| Err(busy()))
+        timeout(PROPOSAL_TIMEOUT, admitted).await.unwrap_or_else(|_| Err(busy()))
     }
 
     /// Evicts one batch of the oldest objects if the catalogue is over its limit. A batch frees more than any put adds.
@@ -75,7 +75,7 @@ impl CatalogueRoom {
             tracing::warn!(limit, "the catalogue has reached its memory limit, so the oldest objects are evicted; raise --catalogue-memory on all members to keep more");
         });
         let mut by_holder = BTreeMap::<_, Vec<_>>::new();
-        for entry in catalogue.oldest(excess + SPARE_BYTES.min(limit / 16), limits::IDS) {
+        for entry in catalogue.oldest(excess + EXTRA_EVICTION_BYTES.min(limit / 16), limits::IDS) {
             for holder in entry.holders.iter() {
                 by_holder.entry(*holder).or_default().push(entry.object);
             }
@@ -83,7 +83,7 @@ impl CatalogueRoom {
         // An entry is removed with its last holder, and all members then delete its bytes.
         for (node, lost) in by_holder {
             let holders = Holders { node, gained: Vec::new(), lost, damaged: Vec::new() };
-            leader.change(Op::Holders(holders)).await?;
+            leader.propose(Op::Holders(holders)).await?;
         }
         Ok(())
     }

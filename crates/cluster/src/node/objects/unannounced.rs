@@ -18,7 +18,7 @@ use crate::node::peers::methods;
 /// Maximum number of object IDs in one RPC.
 const MAX_IDS: usize = 2048;
 /// The timeout for asking a member about its running puts, and for the read barrier that follows.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PUT_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const ID_BYTES: usize = 16;
 
 /// Allocates object IDs, and tracks the objects that running puts have not yet added to the catalogue.
@@ -61,8 +61,8 @@ impl UnannouncedObjects {
         Self { leader, serial: AtomicU64::new(boot << 40), under_way: Mutex::default() }
     }
 
-    /// Allocates an ID for a new object. `bits` are flags for the ID: 0 or [`ObjectId::ATTRIBUTES`].
-    pub(crate) fn number(self: &Arc<Self>, bits: u64) -> NewObject {
+    /// Allocates an ID for a new object. `bits` are flags for the ID: 0 or [`ObjectId::HAS_ATTRIBUTES_BIT`].
+    pub(crate) fn allocate_id(self: &Arc<Self>, bits: u64) -> NewObject {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed) | bits;
         let id = ObjectId { node: self.leader.id(), serial };
         self.under_way.lock().insert(id);
@@ -71,7 +71,7 @@ impl UnannouncedObjects {
 
     /// Returns the `objects` that no running put can still add to the catalogue. An object is omitted if the member that created it cannot
     /// be reached.
-    pub(crate) async fn abandoned(
+    pub(crate) async fn find_abandoned(
         &self,
         objects: impl IntoIterator<Item = ObjectId>,
     ) -> Vec<ObjectId> {
@@ -89,7 +89,7 @@ impl UnannouncedObjects {
                 abandoned.extend(objects);
             } else {
                 for some in objects.chunks(MAX_IDS) {
-                    match self.ask(node, some).await {
+                    match self.query_running_puts(node, some).await {
                         Ok(under_way) => {
                             abandoned.extend(some.iter().filter(|id| !under_way.contains(id)));
                         }
@@ -102,25 +102,25 @@ impl UnannouncedObjects {
             }
         }
         // Keep the objects that were announced meanwhile. Their member may know of that before this one does, so wait for a barrier.
-        if abandoned.is_empty() || self.leader.barrier(PATIENCE).await.is_err() {
+        if abandoned.is_empty() || self.leader.read_barrier(PUT_QUERY_TIMEOUT).await.is_err() {
             return Vec::new();
         }
         abandoned.retain(|id| catalogue.by_object(*id).is_none());
         abandoned
     }
 
-    async fn ask(
+    async fn query_running_puts(
         &self,
         node: RaftId,
         objects: &[ObjectId],
     ) -> Result<HashSet<ObjectId>, ClusterError> {
         let payload = encode(objects.iter().copied());
-        let answer = self.leader.peers.call(node, methods::UNANNOUNCED, payload, PATIENCE);
+        let answer = self.leader.peers.call(node, methods::UNANNOUNCED, payload, PUT_QUERY_TIMEOUT);
         Ok(decode(&answer.await?)?.collect())
     }
 
     /// Handles a peer's request: returns the object IDs in `payload` that a running put may still add to the catalogue.
-    pub(crate) fn answer(&self, payload: &[u8]) -> Result<Bytes, ClusterError> {
+    pub(crate) fn answer_put_query(&self, payload: &[u8]) -> Result<Bytes, ClusterError> {
         let under_way = self.under_way.lock();
         Ok(encode(decode(payload)?.filter(|id| under_way.contains(id))))
     }

@@ -18,10 +18,10 @@ use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 
 /// The timeout for asking the other members whether they have data for a key.
-const PATIENCE: Duration = Duration::from_millis(500);
+const KEY_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
 /// and leases.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_CALLS: usize = 16;
 
 /// Locates and queries data that members store outside the Raft log, such as cached responses.
 pub(crate) struct UnloggedData {
@@ -37,22 +37,23 @@ pub(crate) struct UnloggedData {
 
 impl UnloggedData {
     pub(crate) fn new(peers: Arc<Peers>, observer: Weak<dyn Observer>, runtime: Handle) -> Self {
-        let [questions, long_questions] = [AT_ONCE; 2].map(Semaphore::new);
+        let [questions, long_questions] = [MAX_CONCURRENT_CALLS; 2].map(Semaphore::new);
         Self { peers, observer, questions, long_questions, runtime }
     }
 
     /// Picks the reachable member that is responsible for `key` by rendezvous hashing. Members that satisfy `is_preferred` rank first.
     /// Returns `None` if this member is picked.
-    pub(crate) fn keeper(
+    pub(crate) fn responsible_member(
         &self,
         key: &str,
         is_preferred: impl Fn(RaftId) -> bool,
     ) -> Option<Arc<Member>> {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let members = catalogue.members().into_iter();
-        let reachable = members.filter(|member| member.id == *id || mesh.answers(member.id));
-        let keeper = reachable
-            .max_by_key(|member| (is_preferred(member.id), rank(key, member.id), member.id))?;
+        let reachable = members.filter(|member| member.id == *id || mesh.is_reachable(member.id));
+        let keeper = reachable.max_by_key(|member| {
+            (is_preferred(member.id), rendezvous_hash(key, member.id), member.id)
+        })?;
         (keeper.id != *id).then_some(keeper)
     }
 
@@ -60,30 +61,31 @@ impl UnloggedData {
     pub(crate) fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let mut others = catalogue.members();
-        others.retain(|member| member.id != *id && mesh.answers(member.id));
-        others.sort_by_cached_key(|member| Reverse((rank(key, member.id), member.id)));
+        others.retain(|member| member.id != *id && mesh.is_reachable(member.id));
+        others.sort_by_cached_key(|member| Reverse((rendezvous_hash(key, member.id), member.id)));
         others
     }
 
     /// Whether another member may have data for `key` outside the Raft log. A timeout counts as `true`.
-    pub(crate) async fn others_may_keep(&self, key: &str) -> bool {
+    pub(crate) async fn others_may_have(&self, key: &str) -> bool {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let others = catalogue.members().into_iter().map(|member| member.id);
         let others: Vec<_> = others.filter(|other| other != id).collect();
-        if !others.iter().all(|id| mesh.answers(*id)) {
+        if !others.iter().all(|id| mesh.is_reachable(*id)) {
             return true;
         }
         let key = Bytes::copy_from_slice(key.as_bytes());
-        timeout(PATIENCE, self.may_keep(others, key)).await.unwrap_or(true)
+        timeout(KEY_QUERY_TIMEOUT, self.any_may_have(others, key)).await.unwrap_or(true)
     }
 
-    async fn may_keep(&self, members: Vec<RaftId>, key: Bytes) -> bool {
+    async fn any_may_have(&self, members: Vec<RaftId>, key: Bytes) -> bool {
         let _turn = self.questions.acquire().await;
         let mut asked = JoinSet::new();
         for member in members {
             let peers = self.peers.clone();
             let key = key.clone();
-            let question = async move { peers.call(member, methods::KEEPS, key, PATIENCE).await };
+            let question =
+                async move { peers.call(member, methods::KEEPS, key, KEY_QUERY_TIMEOUT).await };
             asked.spawn_on(question, &self.runtime);
         }
         while let Some(answer) = asked.join_next().await {
@@ -105,7 +107,7 @@ impl UnloggedData {
             if member == self.peers.id {
                 return self.answer_question(&question).await;
             }
-            if !self.peers.mesh.answers(member) {
+            if !self.peers.mesh.is_reachable(member) {
                 let reason = "its heartbeats are missing".to_owned();
                 return Err(ClusterError::Unreachable { peer: member, reason });
             }
@@ -127,7 +129,7 @@ impl UnloggedData {
 
     /// Handles an RPC that asks whether this member has data for `key` outside the Raft log. The response is one byte, 1 for yes and 0 for
     /// no.
-    pub(crate) async fn answer(&self, key: &[u8]) -> Result<Bytes, ClusterError> {
+    pub(crate) async fn answer_key_query(&self, key: &[u8]) -> Result<Bytes, ClusterError> {
         let key = std::str::from_utf8(key).map_err(|error| ClusterError::Invalid {
             what: "the key in a question",
             reason: error.to_string(),
@@ -140,7 +142,7 @@ impl UnloggedData {
     }
 }
 
-pub(super) fn rank(key: &str, member: RaftId) -> u64 {
+pub(super) fn rendezvous_hash(key: &str, member: RaftId) -> u64 {
     // FNV-1a, then mixed: neighbouring numbers must rank independently of each other.
     let hash =
         key.bytes().chain(member.to_le_bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -157,7 +159,7 @@ mod tests {
     #[test]
     fn keys_are_spread_evenly_and_stay_when_others_leave() {
         let keeper = |key: &str, members: &[RaftId]| {
-            members.iter().copied().max_by_key(|member| rank(key, *member))
+            members.iter().copied().max_by_key(|member| rendezvous_hash(key, *member))
         };
         let keys: Vec<_> = (0..3000).map(|number| format!("http://example.org/{number}")).collect();
         for member in 1..=3 {

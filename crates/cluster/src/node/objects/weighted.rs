@@ -1,12 +1,12 @@
 //! Weighted rendezvous hashing, for candidates with different capacities.
-use super::unlogged::rank;
+use super::unlogged::rendezvous_hash;
 
 /// Computes the weighted rendezvous hash of `key` for the candidate with ID `place`. Each candidate scores highest for a share of keys
 /// proportional to its `weight`. With equal weights, the order matches the unweighted member ranking.
 #[doc(hidden)]
 pub fn weighted_rank(key: &str, place: u64, weight: u64) -> f64 {
     // Strictly between 0 and 1.
-    let uniform = ((rank(key, place) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
+    let uniform = ((rendezvous_hash(key, place) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
     weight as f64 / -uniform.ln()
 }
 

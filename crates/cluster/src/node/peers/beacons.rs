@@ -12,9 +12,9 @@ use crate::node::peers::directory::Peers;
 /// Starts multicast discovery, which runs until the result is dropped. Returns `None` if multicast is unavailable, which does not prevent
 /// the node from starting.
 pub(crate) fn start(peers: &Arc<Peers>, listen: IpAddr, beacon: Beacon) -> Option<Discovery> {
-    match begin(peers, listen, beacon) {
+    match try_start(peers, listen, beacon) {
         Ok((beacons, hints)) => {
-            tokio::spawn(follow(Arc::downgrade(peers), hints));
+            tokio::spawn(forward_hints(Arc::downgrade(peers), hints));
             Some(beacons)
         }
         Err(error) => {
@@ -24,7 +24,7 @@ pub(crate) fn start(peers: &Arc<Peers>, listen: IpAddr, beacon: Beacon) -> Optio
     }
 }
 
-fn begin(
+fn try_start(
     peers: &Arc<Peers>,
     listen: IpAddr,
     beacon: Beacon,
@@ -38,7 +38,7 @@ fn begin(
 }
 
 /// Passes the member addresses found by multicast discovery to the network, which tries to connect to them.
-async fn follow(peers: Weak<Peers>, mut hints: Receiver<Hint>) {
+async fn forward_hints(peers: Weak<Peers>, mut hints: Receiver<Hint>) {
     while let Some(Hint { key, addresses }) = hints.recv().await {
         let Some(peers) = peers.upgrade() else { return };
         tracing::debug!(%key, ?addresses, "a beacon names the addresses of a member");

@@ -13,7 +13,7 @@ use crate::node::peers::mesh::MemberMesh;
 
 /// The prefix that marks a member's discovery host name within its address list in the catalogue. This is backward compatible, because all
 /// releases skip list items that are not socket addresses.
-pub(crate) const PEER_NAME: &str = "peer:";
+pub(crate) const PEER_NAME_PREFIX: &str = "peer:";
 
 /// Provides RPCs to the other members, and information about their reachability.
 #[derive(Debug)]
@@ -48,14 +48,14 @@ impl Peers {
     pub(crate) fn by_distance(&self) -> Vec<RaftId> {
         let members = self.catalogue.members().into_iter().map(|member| member.id);
         let others: Vec<_> = members.filter(|id| *id != self.id).collect();
-        self.mesh.nearest(&others)
+        self.mesh.sort_by_distance(&others)
     }
 
     /// Returns the other members in order of preference for new copies: reachable members first, then voters before learners, then the
     /// nearest first.
-    pub(crate) fn for_copies(&self) -> Vec<RaftId> {
+    pub(crate) fn copy_candidates(&self) -> Vec<RaftId> {
         let mut others = self.by_distance();
-        others.sort_by_key(|id| (!self.mesh.answers(*id), self.is_learner(*id)));
+        others.sort_by_key(|id| (!self.mesh.is_reachable(*id), self.is_learner(*id)));
         others
     }
 
@@ -72,7 +72,7 @@ impl Peers {
     /// The other members that may have the bytes of `entry`, the nearest first.
     pub(crate) fn holders(&self, entry: &ObjectEntry) -> Vec<RaftId> {
         let others: Vec<_> = entry.holders.iter().copied().filter(|id| *id != self.id).collect();
-        self.mesh.nearest(&others)
+        self.mesh.sort_by_distance(&others)
     }
 
     /// Connects to `members`, the member list at log index `index`, unless this node already knows a list that is at least as new.
@@ -91,7 +91,7 @@ impl Peers {
             self.network.set_members(&member_addresses(&self.catalogue));
         }
         self.require_append_lanes();
-        self.mesh.members(&self.catalogue);
+        self.mesh.update_members(&self.catalogue);
     }
 
     /// Connects the append lanes that a future leader may need. Between two learners, one would only carry keep-alives.
@@ -123,5 +123,5 @@ pub(crate) fn addresses_of(member: &Member) -> Vec<SocketAddr> {
 }
 
 pub(crate) fn peer_name_of(member: &Member) -> Option<&str> {
-    member.addresses.iter().find_map(|text| text.strip_prefix(PEER_NAME))
+    member.addresses.iter().find_map(|text| text.strip_prefix(PEER_NAME_PREFIX))
 }

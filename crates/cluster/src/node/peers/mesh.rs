@@ -34,12 +34,12 @@ impl MemberMesh {
             }
         });
         let mesh = Self { me, handle, secrets: Mutex::default() };
-        mesh.members(catalogue);
+        mesh.update_members(catalogue);
         Ok(mesh)
     }
 
     /// Updates the set of heartbeat peers to match the members in `catalogue`.
-    pub(crate) fn members(&self, catalogue: &Catalogue) {
+    pub(crate) fn update_members(&self, catalogue: &Catalogue) {
         let members = catalogue.members();
         for (id, _) in self.handle.statuses() {
             if !members.iter().any(|member| member.id == id) {
@@ -56,7 +56,7 @@ impl MemberMesh {
     }
 
     /// Updates the secret that authenticates each peer's heartbeats, which is derived from the current connection to that peer.
-    pub(crate) fn refresh(&self, network: &Network) {
+    pub(crate) fn refresh_secrets(&self, network: &Network) {
         let mut given = self.secrets.lock();
         for (peer, _) in self.handle.statuses() {
             let secret = network.exporter_key(peer);
@@ -68,7 +68,7 @@ impl MemberMesh {
     }
 
     /// Sorts members: the nearest first, those that do not answer last.
-    pub(crate) fn nearest(&self, ids: &[RaftId]) -> Vec<RaftId> {
+    pub(crate) fn sort_by_distance(&self, ids: &[RaftId]) -> Vec<RaftId> {
         let mut sorted = ids.to_vec();
         self.handle.nearest(&mut sorted);
         sorted
@@ -83,13 +83,13 @@ impl MemberMesh {
     }
 
     /// Whether member `id` replies to heartbeats, directly or through a relay. Always `false` for this node's own ID.
-    pub(crate) fn answers(&self, id: RaftId) -> bool {
+    pub(crate) fn is_reachable(&self, id: RaftId) -> bool {
         let reach = self.status(id).map(|status| status.reach);
         matches!(reach, Some(Reach::Direct | Reach::Relayed { .. }))
     }
 
     /// Whether member `id` replies to heartbeats without a relay.
-    pub(crate) fn answers_directly(&self, id: RaftId) -> bool {
+    pub(crate) fn is_directly_reachable(&self, id: RaftId) -> bool {
         self.status(id).is_some_and(|status| status.reach == Reach::Direct)
     }
 

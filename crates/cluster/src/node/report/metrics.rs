@@ -119,14 +119,14 @@ impl Cluster {
             transfers: node.served.stats(),
             mesh,
             mesh_rejected: Reject::ALL.map(rejected).to_vec(),
-            refused: refused(net.refused),
+            refused: label_refusals(net.refused),
             wire: net.wire,
             peers: node.peer_metrics(&members),
         }
     }
 }
 
-fn refused(counts: Vec<(Refusal, u64)>) -> Vec<(&'static str, u64)> {
+fn label_refusals(counts: Vec<(Refusal, u64)>) -> Vec<(&'static str, u64)> {
     counts.into_iter().map(|(why, count)| (why.name(), count)).collect()
 }
 
@@ -141,7 +141,7 @@ impl Node {
                     self.peers.mesh.status(member.id).unwrap_or_default();
                 PeerMetrics {
                     id: member.id,
-                    healthy: self.peers.mesh.answers(member.id),
+                    healthy: self.peers.mesh.is_reachable(member.id),
                     rtt_us: rtt.map_or(0, |rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
                     loss_permille: u64::from(loss_permille),
                     control: lanes.map(|peer| peer.control).unwrap_or_default(),

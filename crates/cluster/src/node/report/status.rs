@@ -7,7 +7,7 @@ use crate::catalogue::Member;
 use crate::ids::RaftId;
 use crate::lease::boot_clock;
 use crate::node::cluster::{Cluster, Node};
-use crate::node::peers::directory::PEER_NAME;
+use crate::node::peers::directory::PEER_NAME_PREFIX;
 use crate::node::threads::progress::ProgressDetail;
 
 /// The status of the cluster at one moment, as a node sees it.
@@ -121,12 +121,12 @@ impl Node {
             name: member.name.clone(),
             role,
             rtt_us: if me { Some(0) } else { rtt.map(micros) },
-            healthy: me || self.peers.mesh.answers(id),
+            healthy: me || self.peers.mesh.is_reachable(id),
             lag: logged.map(|(_, matched, _)| detail.commit_index.saturating_sub(*matched)),
             addresses: member
                 .addresses
                 .iter()
-                .filter(|text| !text.starts_with(PEER_NAME))
+                .filter(|text| !text.starts_with(PEER_NAME_PREFIX))
                 .cloned()
                 .collect(),
             http: member.http.clone(),

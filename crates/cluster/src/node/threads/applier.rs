@@ -20,14 +20,14 @@ use crate::node::threads::pending::PendingCommands;
 use crate::node::threads::wake::ThreadWaker;
 
 /// The interval at which the catalogue is synced to disk. The in-memory log can be compacted only up to the last sync.
-const SYNC_EVERY: Duration = Duration::from_secs(5);
+const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of unsynced bytes at which the catalogue is synced early.
 const SYNC_BYTES: u64 = 8 << 20;
 /// The shorter sync interval after a purge. A restart replays the entries since the last sync, and a replayed purge would also remove data
 /// that was stored after the original purge.
-const SYNC_PURGES_EVERY: Duration = Duration::from_millis(100);
+const PURGE_SYNC_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of changed rows that triggers a database write. Unwritten changes can be recovered from the Raft log.
-const WRITE_ROWS: usize = 1024;
+const WRITE_BATCH_ROWS: usize = 1024;
 
 /// A task for the thread that applies committed entries to the catalogue. Tasks run in order.
 pub(crate) enum ApplierTask {
@@ -76,7 +76,7 @@ impl Applier {
     /// Runs the thread's loop until it is told to stop. Any error is fatal to the node.
     pub(crate) fn run(mut self, tasks: &Receiver<ApplierTask>) -> Result<(), ClusterError> {
         let mut synced = Instant::now();
-        let mut interval = SYNC_EVERY;
+        let mut interval = SYNC_INTERVAL;
         loop {
             let task = match tasks.recv_deadline(synced + interval) {
                 Ok(task) => Some(task),
@@ -113,7 +113,7 @@ impl Applier {
             }
             if synced.elapsed() >= interval || self.catalogue.unsynced_bytes() >= SYNC_BYTES {
                 synced = Instant::now();
-                interval = SYNC_EVERY;
+                interval = SYNC_INTERVAL;
                 self.sync()?;
             }
         }
@@ -137,12 +137,12 @@ impl Applier {
         let inputs: Vec<_> = batch
             .iter()
             .zip(&members)
-            .map(|(committed, members)| input(committed, members))
+            .map(|(committed, members)| to_catalogue_input(committed, members))
             .collect();
         // Before the entries are applied, because others can see them from then on.
         let mut is_awaited = false;
         for committed in batch {
-            is_awaited |= self.announce(committed);
+            is_awaited |= self.notify_observer(committed);
         }
         let (applied, went_on) = self.catalogue.apply(&inputs);
         // A purge waits for the reports of all members, even if it removed nothing.
@@ -150,7 +150,7 @@ impl Applier {
             !applied.forget.is_empty()
                 || matches!(applied.outcome, Outcome::Purged(_) | Outcome::Removed(_))
         });
-        self.advanced(let_go || is_awaited);
+        self.publish_applied_index(let_go || is_awaited);
         let mut forget = Vec::new();
         for Applied { index, request, outcome, events, forget: objects, .. } in applied {
             for event in &events {
@@ -170,15 +170,15 @@ impl Applier {
         // After the requests were answered, because Raft's thread only records the index.
         self.wake.wake();
         went_on?;
-        self.catalogue.write(WRITE_ROWS)
+        self.catalogue.write(WRITE_BATCH_ROWS)
     }
 
     /// Notifies the observer if the entry has a purge or attached application data. Returns `true` for such entries, because their proposer
     /// waits for all members to apply them.
-    fn announce(&self, committed: &Committed) -> bool {
+    fn notify_observer(&self, committed: &Committed) -> bool {
         let Committed::Command { index, data, .. } = committed else { return false };
         if let Some((request, attachment)) = attachment_of(committed) {
-            if self.catalogue.is_new(request) {
+            if self.catalogue.is_new_request(request) {
                 self.observer.attached(*index, attachment);
             }
             return true;
@@ -197,7 +197,7 @@ impl Applier {
         self.observer.skipping(snapshot.manifest().mark.index);
         let Installed { mark, forget } = self.catalogue.install(snapshot)?;
         self.marks.durable.store(mark.index, Ordering::Release);
-        self.advanced(true);
+        self.publish_applied_index(true);
         (self.members_changed)();
         self.observer.skipped();
         self.wake.wake();
@@ -207,9 +207,9 @@ impl Applier {
         Ok(())
     }
 
-    fn advanced(&self, let_go: bool) {
+    fn publish_applied_index(&self, let_go: bool) {
         let index = self.catalogue.applied().index;
-        self.lease.applied(index, let_go);
+        self.lease.record_applied(index, let_go);
         self.marks.applied.store(index, Ordering::Release);
     }
 }
@@ -220,7 +220,7 @@ fn sync_interval(batch: &[Committed]) -> Duration {
         Committed::Command { data, .. } => Command::purge_in(data).is_some(),
         Committed::Members { .. } => false,
     };
-    if batch.iter().any(is_purge) { SYNC_PURGES_EVERY } else { SYNC_EVERY }
+    if batch.iter().any(is_purge) { PURGE_SYNC_INTERVAL } else { SYNC_INTERVAL }
 }
 
 fn attachment_of(committed: &Committed) -> Option<(RequestId, &[u8])> {
@@ -230,7 +230,7 @@ fn attachment_of(committed: &Committed) -> Option<(RequestId, &[u8])> {
     }
 }
 
-fn input<'a>(committed: &'a Committed, members: &'a [u8]) -> Input<'a> {
+fn to_catalogue_input<'a>(committed: &'a Committed, members: &'a [u8]) -> Input<'a> {
     match committed {
         Committed::Command { index, term, data } => {
             let what = if data.is_empty() { What::Empty } else { What::Command(data) };

@@ -33,13 +33,13 @@ use crate::node::threads::progress::{ProgressDetail, RaftProgress};
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// Maximum number of inputs that the Raft loop drains from each queue before it processes Raft's output.
 const MAX_INPUTS: usize = 1024;
-/// Log compaction keeps up to `cut_entries / KEEP_ONE_IN` entries, so that slightly lagging followers need no snapshot.
-const KEEP_ONE_IN: u64 = 10;
+/// Log compaction keeps up to `cut_entries / RETAINED_LOG_DIVISOR` entries, so that slightly lagging followers need no snapshot.
+const RETAINED_LOG_DIVISOR: u64 = 10;
 /// The lower bound for the log size that triggers compaction. That size is `cut_entries * 1024` bytes, clamped between this value and
-/// [`MAX_CUT_BYTES`].
-const MIN_CUT_BYTES: u64 = 16 << 20;
+/// [`MAX_COMPACTION_BYTES`].
+const MIN_COMPACTION_BYTES: u64 = 16 << 20;
 /// The upper bound for the log size that triggers compaction.
-const MAX_CUT_BYTES: u64 = 64 << 20;
+const MAX_COMPACTION_BYTES: u64 = 64 << 20;
 
 /// Starts to fetch the snapshot that a message announces. The result arrives as [`DriverInput::Snapshot`].
 pub(crate) type FetchSnapshot = Box<dyn Fn(Message) + Send>;
@@ -126,7 +126,7 @@ impl Driver {
             select! {
                 recv(self.inbox.inputs) -> input => match input {
                     Ok(DriverInput::Stop) | Err(_) => return Ok(()),
-                    Ok(input) => self.take(input, &mut proposals),
+                    Ok(input) => self.handle_input(input, &mut proposals),
                 },
                 recv(self.wake) -> _ => {}
                 default(wait) => {}
@@ -134,21 +134,21 @@ impl Driver {
             for _ in 0..MAX_INPUTS {
                 match self.inbox.inputs.try_recv() {
                     Ok(DriverInput::Stop) | Err(TryRecvError::Disconnected) => return Ok(()),
-                    Ok(input) => self.take(input, &mut proposals),
+                    Ok(input) => self.handle_input(input, &mut proposals),
                     Err(TryRecvError::Empty) => break,
                 }
             }
             self.propose(proposals);
             self.advance(&mut ticks, Instant::now())?;
-            self.marks();
+            self.report_log_progress();
             self.begin_leases();
             let output = self.core.poll()?;
-            self.carry_out(output)?;
-            self.releases();
+            self.handle_output(output)?;
+            self.answer_releases();
         }
     }
 
-    fn take(&mut self, input: DriverInput, proposals: &mut Vec<(Bytes, ReplySender<()>)>) {
+    fn handle_input(&mut self, input: DriverInput, proposals: &mut Vec<(Bytes, ReplySender<()>)>) {
         match input {
             DriverInput::Propose(command, answer) => proposals.push((command, answer)),
             DriverInput::Read(answer) => self.read(answer),
@@ -165,9 +165,12 @@ impl Driver {
             DriverInput::Release(index, answer) => self.state.releases.push((index, answer)),
             DriverInput::Members(change, answer) => {
                 // The requester may know less than the leader. A change that would make a voter a learner again is out of date.
-                let overtaken = demotes(&change, &self.core.conf_state());
-                let begun =
-                    if overtaken { self.leading() } else { self.core.propose_members(&change) };
+                let overtaken = demotes_voter(&change, &self.core.conf_state());
+                let begun = if overtaken {
+                    self.require_leader()
+                } else {
+                    self.core.propose_members(&change)
+                };
                 reply(answer, begun);
             }
             DriverInput::Transfer(to, answer) => {
@@ -175,9 +178,9 @@ impl Driver {
                 if led {
                     self.core.transfer(to);
                 }
-                reply(answer, self.leading());
+                reply(answer, self.require_leader());
             }
-            DriverInput::Snapshot(arrived) => self.snapshot_arrived(*arrived),
+            DriverInput::Snapshot(arrived) => self.on_snapshot_arrived(*arrived),
             DriverInput::SnapshotFailed(peer) => self.core.snapshot_failed(peer),
             DriverInput::SnapshotMade(mark) => {
                 if let Ok(mark) = mark.decode() {
@@ -189,7 +192,7 @@ impl Driver {
         }
     }
 
-    fn leading(&self) -> Result<(), NotProposed> {
+    fn require_leader(&self) -> Result<(), NotProposed> {
         if self.core.is_leader() {
             Ok(())
         } else {
@@ -213,12 +216,12 @@ impl Driver {
         }
     }
 
-    fn take_arrived(&mut self) -> Result<(), ClusterError> {
-        self.take_late()?;
+    fn handle_peer_inputs(&mut self) -> Result<(), ClusterError> {
+        self.step_deferred_appends()?;
         for _ in 0..MAX_INPUTS {
             match self.inbox.peers.pop() {
                 Some(PeerInput::Raft { lane, message, held }) => {
-                    if let Some((message, held)) = self.put_off(lane, message, held) {
+                    if let Some((message, held)) = self.defer_if_backlog_full(lane, message, held) {
                         self.step(lane, *message)?;
                         drop(held);
                     }
@@ -254,14 +257,14 @@ impl Driver {
             };
         }
         if is_snapshot {
-            self.snapshot_offered(message);
+            self.on_snapshot_offered(message);
         } else {
             self.core.step(message);
         }
         Ok(())
     }
 
-    fn snapshot_offered(&mut self, message: Message) {
+    fn on_snapshot_offered(&mut self, message: Message) {
         let index = message.get_snapshot().get_metadata().index;
         if self.state.fetching || index <= self.core.commit_index() {
             // The answer to an old snapshot only tells the leader this member's index.
@@ -274,7 +277,7 @@ impl Driver {
         (self.fetch)(message);
     }
 
-    fn snapshot_arrived(&mut self, (mut message, verified): (Message, Option<Verified>)) {
+    fn on_snapshot_arrived(&mut self, (mut message, verified): (Message, Option<Verified>)) {
         self.state.fetching = false;
         let Some(verified) = verified else { return };
         // The received snapshot may be newer than the announced one.
@@ -294,7 +297,7 @@ impl Driver {
     }
 
     /// Tells Raft how far the log has been persisted and applied by the other threads.
-    fn marks(&mut self) {
+    fn report_log_progress(&mut self) {
         let persisted = self.persisted.load(Ordering::Acquire);
         if persisted > self.state.persisted {
             self.state.persisted = persisted;
@@ -308,7 +311,7 @@ impl Driver {
         }
     }
 
-    fn carry_out(&mut self, output: Output) -> Result<(), ClusterError> {
+    fn handle_output(&mut self, output: Output) -> Result<(), ClusterError> {
         let Output { messages, persist, committed, reads, leadership } = output;
         for message in messages {
             self.outbox.send(message);
@@ -321,14 +324,14 @@ impl Driver {
                 }
                 (Some(_), Some(verified)) => {
                     let (done, installed) = crossbeam_channel::bounded(1);
-                    self.hand_over(ApplierTask::Install(Box::new(verified), done))?;
+                    self.send_after_backlog(ApplierTask::Install(Box::new(verified), done))?;
                     LogJob::Install(persist, installed)
                 }
                 (Some(_), None) => {
                     return Err(ClusterError::Raft("a snapshot without its bytes".to_owned()));
                 }
             };
-            self.jobs.give(job)?;
+            self.jobs.send(job)?;
         }
         // Raft has not installed it, because this member was ahead already.
         self.state.arrived = None;
@@ -361,23 +364,25 @@ impl Driver {
             // The answer comes as an input.
             let _ = self.tasks.try_send(ApplierTask::Mark);
         }
-        self.cut_log()
+        self.compact_log()
     }
 
-    fn cut_log(&mut self) -> Result<(), ClusterError> {
+    fn compact_log(&mut self) -> Result<(), ClusterError> {
         let durable = self.marks.durable.load(Ordering::Acquire);
         let first = self.storage.first();
         let behind = durable.saturating_sub(first);
-        let cut_bytes = self.cut_entries.saturating_mul(1024).clamp(MIN_CUT_BYTES, MAX_CUT_BYTES);
+        let cut_bytes =
+            self.cut_entries.saturating_mul(1024).clamp(MIN_COMPACTION_BYTES, MAX_COMPACTION_BYTES);
         if behind < self.cut_entries && self.storage.bytes() < cut_bytes {
             return Ok(());
         }
-        let through = durable.saturating_sub((self.cut_entries / KEEP_ONE_IN).min(behind / 2));
+        let through =
+            durable.saturating_sub((self.cut_entries / RETAINED_LOG_DIVISOR).min(behind / 2));
         if through <= first {
             return Ok(());
         }
         let Some(mark) = self.storage.cut(through) else { return Ok(()) };
-        self.jobs.give(LogJob::Compact(mark))
+        self.jobs.send(LogJob::Compact(mark))
     }
 
     /// Publishes the state of the Raft thread.
@@ -401,7 +406,7 @@ impl catalogue::CatalogueMark {
 }
 
 /// Whether `change` would turn a voter into a learner. Learners are added only when a node joins, so such a change is a stale duplicate.
-fn demotes(change: &ConfChangeV2, state: &ConfState) -> bool {
+fn demotes_voter(change: &ConfChangeV2, state: &ConfState) -> bool {
     change.get_changes().iter().any(|single| {
         single.get_change_type() == ConfChangeType::AddLearnerNode
             && (state.voters.contains(&single.node_id)

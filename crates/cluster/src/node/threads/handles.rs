@@ -31,7 +31,7 @@ pub(crate) fn start(
             let reason = match ended {
                 Ok(Ok(())) => return,
                 Ok(Err(ClusterError::Stopped { reason })) => reason,
-                Ok(Err(error)) => format!("has stopped: {}", full(&error)),
+                Ok(Err(error)) => format!("has stopped: {}", format_error_chain(&error)),
                 Err(_) => "has stopped after an internal error, which it printed; report it, and start the node again"
                     .to_owned(),
             };
@@ -45,7 +45,7 @@ pub(crate) fn start(
 }
 
 /// Formats an error and its chain of sources, separated by colons.
-fn full(error: &dyn std::error::Error) -> String {
+fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

@@ -27,11 +27,11 @@ impl Health {
 
     /// Returns an error if the member has stopped and no longer handles requests.
     pub(crate) fn check(&self) -> Result<(), ClusterError> {
-        if self.has_ended() { Err(self.stopped()) } else { Ok(()) }
+        if self.has_ended() { Err(self.stopped_error()) } else { Ok(()) }
     }
 
     /// Returns the error for a request that was interrupted because the member stopped.
-    pub(crate) fn stopped(&self) -> ClusterError {
+    pub(crate) fn stopped_error(&self) -> ClusterError {
         let reason = self.ended.borrow().clone();
         ClusterError::Stopped { reason: reason.unwrap_or_else(|| "is being stopped".to_owned()) }
     }

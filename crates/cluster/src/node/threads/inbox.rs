@@ -97,7 +97,7 @@ impl InboxSender {
 
     /// Tries to queue a request. Returns `Err(Some(input))` if the queue is full, so that the caller can retry, and `Err(None)` if the Raft
     /// thread has stopped.
-    pub(crate) fn offer(&self, input: DriverInput) -> Result<(), Option<DriverInput>> {
+    pub(crate) fn try_put(&self, input: DriverInput) -> Result<(), Option<DriverInput>> {
         self.inputs.try_send(input).map_err(|error| match error {
             TrySendError::Full(input) => Some(input),
             TrySendError::Disconnected(_) => None,
@@ -105,7 +105,7 @@ impl InboxSender {
     }
 
     /// Queues an input from the network that occupies `bytes` of memory. Returns the input as the error if the queue is full.
-    pub(crate) fn arrived(&self, what: PeerInput, bytes: usize) -> Result<(), PeerInput> {
+    pub(crate) fn put_peer_input(&self, what: PeerInput, bytes: usize) -> Result<(), PeerInput> {
         self.peers.try_push(what, bytes)
     }
 }

@@ -7,11 +7,11 @@ use std::path::Path;
 use crate::error::ClusterError;
 use crate::log::{Batch, LogMark, LogStore, Recovered};
 
-const NOTE: &str = "installing";
+const MARKER_FILE: &str = "installing";
 
 /// Records durably that the catalogue is about to be replaced by a snapshot that ends at `index`.
 pub(crate) fn begin(data_dir: &Path, index: u64) -> Result<(), ClusterError> {
-    let path = data_dir.join(NOTE);
+    let path = data_dir.join(MARKER_FILE);
     let written = File::create(&path).and_then(|mut file| {
         file.write_all(index.to_string().as_bytes())?;
         file.sync_all()?;
@@ -32,13 +32,13 @@ pub(crate) fn finish(
     let index = applied.index;
     // The log may have an entry of a deposed leader at this index.
     let lacks = index >= base && recovered.term(index) != Some(applied.term);
-    if lacks && noted(data_dir) == Some(index) {
+    if lacks && read_marker(data_dir) == Some(index) {
         tracing::info!(index, "finishing the installation of a snapshot that a crash interrupted");
         let _synced = log.append(Batch { snapshot: Some(applied), ..Batch::default() })?;
         recovered.entries.clear();
         recovered.snapshot = Some(applied.clone());
     }
-    let path = data_dir.join(NOTE);
+    let path = data_dir.join(MARKER_FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(ClusterError::file("remove", path)(error))
@@ -48,8 +48,8 @@ pub(crate) fn finish(
 }
 
 /// The index in the marker file. A file that cannot be read is logged, and counts as absent.
-fn noted(data_dir: &Path) -> Option<u64> {
-    let path = data_dir.join(NOTE);
+fn read_marker(data_dir: &Path) -> Option<u64> {
+    let path = data_dir.join(MARKER_FILE);
     match fs::read_to_string(&path) {
         Ok(text) => text.parse().ok(),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -97,7 +97,7 @@ mod tests {
             assert_eq!(ends, (41, 40, Some(5)), "{last}");
             assert_eq!(log.synced().snapshot, Some(applied));
             assert_eq!(log.synced().entries, []);
-            assert_eq!(noted(place.path()), None, "and that is over");
+            assert_eq!(read_marker(place.path()), None, "and that is over");
         }
     }
 

@@ -25,7 +25,7 @@ impl ServeLease {
 
     /// Records that the log is applied up to `index`. If `removed` is true, also triggers a report to the leader, which waits for it to
     /// acknowledge a removal or purge.
-    pub(crate) fn applied(&self, index: u64, removed: bool) {
+    pub(crate) fn record_applied(&self, index: u64, removed: bool) {
         self.holder.lock().applied(index);
         if removed {
             // The leader waits for this before it acknowledges.
@@ -34,7 +34,7 @@ impl ServeLease {
     }
 
     /// Waits until this node has applied a removal or purge that must be reported to the leader.
-    pub(crate) async fn removal(&self) {
+    pub(crate) async fn wait_for_removal(&self) {
         self.removed.notified().await;
     }
 }

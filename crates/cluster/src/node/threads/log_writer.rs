@@ -58,7 +58,7 @@ impl LogWriter {
             match job {
                 LogJob::Persist(first) => next = self.persist(first, jobs)?,
                 LogJob::Install(persist, installed) => {
-                    installed.recv().map_err(|_| stopped())??;
+                    installed.recv().map_err(|_| stopped_error())??;
                     self.write(persist)?;
                 }
                 LogJob::Compact(mark) => self.log.compact(&mark)?,
@@ -81,9 +81,9 @@ impl LogWriter {
         while all.entries.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
             match jobs.try_recv() {
                 // A batch must not have entries that replace others of the same batch.
-                Ok(LogJob::Persist(persist)) if follows(&all, &persist) => {
+                Ok(LogJob::Persist(persist)) if is_contiguous(&all, &persist) => {
                     bytes += bytes_of(&persist);
-                    join(&mut all, persist);
+                    extend_batch(&mut all, persist);
                 }
                 Ok(job) => {
                     other = Some(job);
@@ -119,14 +119,14 @@ fn bytes_of(persist: &Persist) -> usize {
     persist.entries.iter().map(|entry| entry.data.len() + entry.context.len()).sum()
 }
 
-fn follows(all: &Persist, next: &Persist) -> bool {
+fn is_contiguous(all: &Persist, next: &Persist) -> bool {
     match (all.entries.last(), next.entries.first()) {
         (Some(last), Some(first)) => first.index == last.index + 1,
         _ => true,
     }
 }
 
-fn join(all: &mut Persist, next: Persist) {
+fn extend_batch(all: &mut Persist, next: Persist) {
     let Persist { number, mut entries, hard_state, mut messages, snapshot: _ } = next;
     all.number = number;
     all.entries.append(&mut entries);
@@ -134,7 +134,7 @@ fn join(all: &mut Persist, next: Persist) {
     all.messages.append(&mut messages);
 }
 
-fn stopped() -> ClusterError {
+fn stopped_error() -> ClusterError {
     ClusterError::Stopped { reason: "is being stopped".to_owned() }
 }
 
@@ -144,8 +144,8 @@ pub(crate) struct LogJobSender(pub(crate) Sender<LogJob>);
 
 impl LogJobSender {
     /// Queues a job for the log thread. Blocks while the queue is full, so that a stalled disk also stalls Raft.
-    pub(crate) fn give(&self, job: LogJob) -> Result<(), ClusterError> {
-        self.0.send(job).map_err(|_| stopped())
+    pub(crate) fn send(&self, job: LogJob) -> Result<(), ClusterError> {
+        self.0.send(job).map_err(|_| stopped_error())
     }
 }
 

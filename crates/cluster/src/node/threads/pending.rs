@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::catalogue::{Outcome, RequestId, SOFT_BOOT, limits};
+use crate::catalogue::{Outcome, RequestId, SOFT_PURGE_BOOT, limits};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 
 /// Maximum distance between the serial numbers of the oldest and newest pending commands. Must be less than the number of outcomes that the
 /// state machine remembers to detect duplicates.
-const MAX_SPAN: u64 = 1024;
-const _: () = assert!(MAX_SPAN <= limits::IN_FLIGHT);
+const MAX_SERIAL_SPAN: u64 = 1024;
+const _: () = assert!(MAX_SERIAL_SPAN <= limits::IN_FLIGHT);
 
 /// The result of a command.
 #[derive(Debug)]
@@ -44,15 +44,15 @@ impl PendingCommands {
         Self { node, boot, waiting: Mutex::default() }
     }
 
-    /// Registers a new command. Returns its request ID and a receiver for its outcome. [`PendingCommands::give_up`] unregisters the
+    /// Registers a new command. Returns its request ID and a receiver for its outcome. [`PendingCommands::unregister`] unregisters the
     /// command.
-    pub(crate) fn begin(
+    pub(crate) fn register(
         &self,
     ) -> Result<(RequestId, oneshot::Receiver<SettledCommand>), ClusterError> {
         let mut waiting = self.waiting.lock();
         let serial = waiting.last + 1;
         let oldest = waiting.by_serial.keys().next().copied().unwrap_or(serial);
-        if serial - oldest >= MAX_SPAN {
+        if serial - oldest >= MAX_SERIAL_SPAN {
             return Err(ClusterError::Busy { what: "the queue of changes" });
         }
         waiting.last = serial;
@@ -61,13 +61,13 @@ impl PendingCommands {
         Ok((RequestId { node: self.node, boot: self.boot, serial }, receiver))
     }
 
-    pub(crate) fn give_up(&self, request: RequestId) {
+    pub(crate) fn unregister(&self, request: RequestId) {
         self.waiting.lock().by_serial.remove(&request.serial);
     }
 
     /// Delivers an applied command's outcome to its local proposer, if there is one. Most commands come from other nodes.
     pub(crate) fn settle(&self, mut request: RequestId, index: u64, outcome: Outcome) {
-        if request.boot == SOFT_BOOT {
+        if request.boot == SOFT_PURGE_BOOT {
             request.boot = self.boot;
             request.serial ^= self.boot.reverse_bits();
         }
@@ -81,10 +81,14 @@ impl PendingCommands {
     }
 }
 
-/// Converts a request ID to the form that marks a soft purge, with `boot` set to [`SOFT_BOOT`]. The real boot counter is mixed into the
-/// high bits of `serial`, so a purge from before a restart cannot complete a current request.
-pub(crate) fn as_soft(request: RequestId) -> RequestId {
-    RequestId { boot: SOFT_BOOT, serial: request.serial ^ request.boot.reverse_bits(), ..request }
+/// Converts a request ID to the form that marks a soft purge, with `boot` set to [`SOFT_PURGE_BOOT`]. The real boot counter is mixed into
+/// the high bits of `serial`, so a purge from before a restart cannot complete a current request.
+pub(crate) fn to_soft_purge_id(request: RequestId) -> RequestId {
+    RequestId {
+        boot: SOFT_PURGE_BOOT,
+        serial: request.serial ^ request.boot.reverse_bits(),
+        ..request
+    }
 }
 
 #[cfg(test)]
@@ -94,16 +98,16 @@ mod tests {
     #[test]
     fn only_ones_own_commands_settle_and_their_number_is_bounded() {
         let pending = PendingCommands::new(3, 7);
-        let (first, mut waiting) = pending.begin().unwrap();
+        let (first, mut waiting) = pending.register().unwrap();
         pending.settle(RequestId { node: 4, ..first }, 5, Outcome::Done);
         pending.settle(RequestId { boot: 6, ..first }, 5, Outcome::Done);
-        pending.settle(as_soft(RequestId { boot: 6, ..first }), 5, Outcome::Done);
+        pending.settle(to_soft_purge_id(RequestId { boot: 6, ..first }), 5, Outcome::Done);
         assert!(waiting.try_recv().is_err());
         pending.settle(first, 9, Outcome::Removed(true));
         assert_eq!(waiting.try_recv().unwrap().index, 9);
-        let many: Vec<_> = (0..MAX_SPAN).map(|_| pending.begin().unwrap()).collect();
-        assert!(matches!(pending.begin(), Err(ClusterError::Busy { .. })));
-        pending.give_up(many[0].0);
-        assert!(pending.begin().is_ok());
+        let many: Vec<_> = (0..MAX_SERIAL_SPAN).map(|_| pending.register().unwrap()).collect();
+        assert!(matches!(pending.register(), Err(ClusterError::Busy { .. })));
+        pending.unregister(many[0].0);
+        assert!(pending.register().is_ok());
     }
 }

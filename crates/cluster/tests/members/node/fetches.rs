@@ -197,7 +197,7 @@ async fn begin(node: &Node, entry: &Arc<Entry>) -> Arriving {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_number_of_readers_that_bypass_a_stalled_fetch_is_limited() {
-    /// `MAX_SECOND` in `node/objects/fetch.rs`.
+    /// `MAX_HEDGED_TRANSFERS` in `node/objects/fetch.rs`.
     const AT_A_TIME: usize = 64;
     let nodes = three().await;
     let (other, entry, mut first) = standing_fetch(&nodes).await;
@@ -269,7 +269,7 @@ async fn a_passage_waits_for_the_fetch_if_no_other_member_has_the_bytes() {
 
 /// Waits until a reader has requested a passage beside a fetch that stands still.
 async fn nothing_comes(arriving: &mut Arriving) {
-    // Longer than `SECOND` in `node/objects/fetch.rs`.
+    // Longer than `HEDGE_DELAY` in `node/objects/fetch.rs`.
     let waited = timeout(Duration::from_secs(4), arriving.next()).await;
     assert!(waited.is_err(), "{waited:?}");
 }

@@ -14,7 +14,7 @@ pub(crate) enum FetchOutcome {
 
 impl FetchOutcome {
     /// Waits until the fetch has ended.
-    pub(crate) async fn of(watch: &mut watch::Receiver<Option<Self>>) -> Self {
+    pub(crate) async fn wait_for(watch: &mut watch::Receiver<Option<Self>>) -> Self {
         let ended = watch.wait_for(Option::is_some).await.ok().and_then(|ended| *ended);
         ended.unwrap_or(Self::Failed)
     }

@@ -31,7 +31,7 @@ impl HolderReader {
             others: replicas.peers.holders(entry).into_iter(),
             current: None,
             is_from_one: false,
-            failure: none_left(),
+            failure: no_holder_error(),
         }
     }
 
@@ -44,7 +44,7 @@ impl HolderReader {
         let transfers = &self.replicas.transfers;
         let object = self.entry.object;
         let pull = transfers.pull(peer, object, (at, None), TransferSort::Store).await?;
-        same(peer, pull.about(), &self.entry)?;
+        check_digest(peer, pull.about(), &self.entry)?;
         self.is_from_one = at == 0;
         self.current = Some((peer, pull));
         Ok(())
@@ -59,7 +59,7 @@ impl Upstream for HolderReader {
         loop {
             let Some((peer, pull)) = &mut self.current else {
                 let Some(peer) = self.others.next() else {
-                    return Err(std::mem::replace(&mut self.failure, none_left()));
+                    return Err(std::mem::replace(&mut self.failure, no_holder_error()));
                 };
                 if let Err(error) = self.begin(peer, at).await {
                     self.failure = error;
@@ -67,7 +67,7 @@ impl Upstream for HolderReader {
                 continue;
             };
             let next = match pull.next_chunk().await {
-                Ok(None) => all_came(*peer, at, self.entry.len).map(|()| None),
+                Ok(None) => check_received_len(*peer, at, self.entry.len).map(|()| None),
                 next => next,
             };
             match next {
@@ -90,7 +90,7 @@ impl Upstream for HolderReader {
 }
 
 /// Checks that the object found on `peer` has the digest recorded in the catalogue `entry`.
-pub(super) fn same(
+pub(super) fn check_digest(
     peer: RaftId,
     found: &ObjectInfo,
     entry: &ObjectEntry,
@@ -102,11 +102,11 @@ pub(super) fn same(
     Err(ClusterError::Refused { reason })
 }
 
-pub(super) fn none_left() -> ClusterError {
+pub(super) fn no_holder_error() -> ClusterError {
     ClusterError::Refused { reason: "no member holds the bytes".to_owned() }
 }
 
-pub(super) fn all_came(peer: RaftId, found: u64, len: u64) -> Result<(), ClusterError> {
+pub(super) fn check_received_len(peer: RaftId, found: u64, len: u64) -> Result<(), ClusterError> {
     if found == len {
         return Ok(());
     }

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::timeout;
 
 use super::ended::FetchOutcome;
-use super::holders::{all_came, none_left, same};
+use super::holders::{check_digest, check_received_len, no_holder_error};
 use crate::catalogue::ObjectEntry;
 use crate::error::ClusterError;
 use crate::ids::RaftId;
@@ -19,28 +19,28 @@ use crate::net::TransferSort;
 use crate::node::objects::replicas::Replicas;
 
 /// Number of 64 KiB chunks that are buffered between the network and the client.
-const CHUNKS: usize = 16;
+const BUFFERED_CHUNKS: usize = 16;
 /// The timeout after which the transfer to a client that has stopped reading is ended.
-const STALLED: Duration = Duration::from_secs(5);
+const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// If a client reads nothing for this long, its transfer permit is released for other readers.
-const BEHIND: Duration = Duration::from_millis(50);
+const PERMIT_IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Number of free chunk slots that the client's buffer needs before the transfer resumes.
-const ROOM: usize = CHUNKS / 2;
+const FREE_SLOTS_TO_RESUME: usize = BUFFERED_CHUNKS / 2;
 /// Maximum number of bytes fetched per transfer permit, so that a long range does not block other readers.
-const PART: u64 = 4 << 20;
+const MAX_BYTES_PER_PERMIT: u64 = 4 << 20;
 
 pub(super) type PassageChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
 
 /// Spawns a task that streams `range` of an object from other members to a client. `stored` reports the outcome of a concurrent fetch of
 /// the same object, if any. Once that fetch has stored the object, the rest is read locally.
-pub(crate) fn pass(
+pub(crate) fn spawn_pass_through(
     replicas: &Arc<Replicas>,
     entry: &Arc<ObjectEntry>,
     range: Range<u64>,
     turn: OwnedSemaphorePermit,
     stored: Option<watch::Receiver<Option<FetchOutcome>>>,
 ) -> PassageChunks {
-    let (sender, chunks) = mpsc::channel(CHUNKS);
+    let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
     let passage =
         Passage { replicas: replicas.clone(), entry: entry.clone(), range, sender, stored };
     replicas.runtime.spawn(passage.run(turn));
@@ -61,10 +61,12 @@ impl Passage {
     async fn run(mut self, _turn: OwnedSemaphorePermit) {
         let mut peers = self.replicas.peers.holders(&self.entry).into_iter();
         let mut peer = peers.next();
-        let mut failure = none_left();
+        let mut failure = no_holder_error();
         while !self.range.is_empty() {
             // Wait for room before taking a turn.
-            match timeout(STALLED, self.sender.reserve_many(ROOM)).await {
+            match timeout(CLIENT_STALL_TIMEOUT, self.sender.reserve_many(FREE_SLOTS_TO_RESUME))
+                .await
+            {
                 Ok(Ok(room)) => drop(room),
                 _ => return,
             }
@@ -78,17 +80,17 @@ impl Passage {
             let Some(from) = peer else {
                 if let Some(stored) = &mut self.stored {
                     let ended = tokio::select! {
-                        ended = FetchOutcome::of(stored) => ended,
+                        ended = FetchOutcome::wait_for(stored) => ended,
                         () = self.sender.closed() => return,
                     };
                     if ended == FetchOutcome::Stored {
                         return;
                     }
                 }
-                let _ = timeout(STALLED, self.sender.send(Err(failure))).await;
+                let _ = timeout(CLIENT_STALL_TIMEOUT, self.sender.send(Err(failure))).await;
                 return;
             };
-            if let Err(error) = self.pass_from(from).await {
+            if let Err(error) = self.stream_from(from).await {
                 failure = error;
                 peer = peers.next();
             }
@@ -96,19 +98,22 @@ impl Passage {
     }
 
     /// Streams the next part of the range from `peer`, for as long as the client keeps up.
-    async fn pass_from(&mut self, peer: RaftId) -> Result<(), ClusterError> {
-        let part = self.range.start..self.range.end.min(self.range.start.saturating_add(PART));
+    async fn stream_from(&mut self, peer: RaftId) -> Result<(), ClusterError> {
+        let part = self.range.start
+            ..self.range.end.min(self.range.start.saturating_add(MAX_BYTES_PER_PERMIT));
         let part_len = (part.start, Some(part.end - part.start));
         let object = self.entry.object;
         let sort = TransferSort::Read;
         let mut pull = self.replicas.transfers.pull(peer, object, part_len, sort).await?;
-        same(peer, pull.about(), &self.entry)?;
+        check_digest(peer, pull.about(), &self.entry)?;
         while let Some(chunk) = pull.next_chunk().await? {
             // This chunk is fetched again in the next turn.
-            let Ok(Ok(room)) = timeout(BEHIND, self.sender.reserve()).await else { return Ok(()) };
+            let Ok(Ok(room)) = timeout(PERMIT_IDLE_TIMEOUT, self.sender.reserve()).await else {
+                return Ok(());
+            };
             self.range.start += chunk.len() as u64;
             room.send(Ok(chunk));
         }
-        all_came(peer, self.range.start, part.end)
+        check_received_len(peer, self.range.start, part.end)
     }
 }

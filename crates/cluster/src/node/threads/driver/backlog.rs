@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use crate::consensus::Committed;
 
 /// Maximum number of entries in one batch for the applying thread.
-const MAX_TASK: usize = 4096;
+const MAX_BATCH_ENTRIES: usize = 4096;
 /// Maximum size in bytes of one batch of entries to apply. A single entry may exceed it.
-const MAX_TASK_BYTES: usize = 4 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Number of backlog entries at which further append messages are deferred.
-const MAX_WAITING: usize = 64 << 10;
+const MAX_BACKLOG_ENTRIES: usize = 64 << 10;
 /// The backlog size in bytes at which further append messages are deferred.
-const MAX_WAITING_BYTES: usize = 64 << 20;
+const MAX_BACKLOG_BYTES: usize = 64 << 20;
 
 /// A queue of committed entries that have not yet been passed to the thread that applies them.
 #[derive(Debug, Default)]
@@ -31,16 +31,16 @@ impl Backlog {
 
     /// Whether the backlog has reached its limit in entries or in bytes.
     pub(super) fn is_full(&self) -> bool {
-        self.entries.len() >= MAX_WAITING || self.bytes >= MAX_WAITING_BYTES
+        self.entries.len() >= MAX_BACKLOG_ENTRIES || self.bytes >= MAX_BACKLOG_BYTES
     }
 
     /// Takes the next batch: at least one entry, if there is one.
     pub(super) fn take(&mut self) -> Vec<Committed> {
         let mut count = 0;
         let mut bytes = 0;
-        for entry in self.entries.iter().take(MAX_TASK) {
+        for entry in self.entries.iter().take(MAX_BATCH_ENTRIES) {
             bytes += bytes_of(entry);
-            if count > 0 && bytes > MAX_TASK_BYTES {
+            if count > 0 && bytes > MAX_BATCH_BYTES {
                 break;
             }
             count += 1;
@@ -50,7 +50,7 @@ impl Backlog {
         taken
     }
 
-    pub(super) fn give_back(&mut self, taken: Vec<Committed>) {
+    pub(super) fn requeue(&mut self, taken: Vec<Committed>) {
         self.bytes += taken.iter().map(bytes_of).sum::<usize>();
         for entry in taken.into_iter().rev() {
             self.entries.push_front(entry);
@@ -89,7 +89,7 @@ mod tests {
         let mut next = 1;
         while !backlog.is_empty() {
             let part = backlog.take();
-            assert!(part.len() <= MAX_TASK);
+            assert!(part.len() <= MAX_BATCH_ENTRIES);
             for entry in &part {
                 assert_eq!(index(entry), next);
                 next += 1;
@@ -97,22 +97,22 @@ mod tests {
         }
         assert_eq!((next, backlog.bytes), (10_001, 0));
         // One entry of any size goes.
-        backlog.extend(commands(1..4, MAX_TASK_BYTES));
+        backlog.extend(commands(1..4, MAX_BATCH_BYTES));
         let first = backlog.take();
         assert_eq!(first.len(), 1);
-        backlog.give_back(first);
-        assert_eq!((index(&backlog.take()[0]), backlog.bytes), (1, 2 * MAX_TASK_BYTES));
+        backlog.requeue(first);
+        assert_eq!((index(&backlog.take()[0]), backlog.bytes), (1, 2 * MAX_BATCH_BYTES));
     }
 
     #[test]
     fn it_is_full_by_entries_or_by_bytes() {
         let mut backlog = Backlog::default();
-        backlog.extend(commands(0..MAX_WAITING as u64 - 1, 0));
+        backlog.extend(commands(0..MAX_BACKLOG_ENTRIES as u64 - 1, 0));
         assert!(!backlog.is_full());
         backlog.extend(commands(0..1, 0));
         assert!(backlog.is_full());
         let mut backlog = Backlog::default();
-        backlog.extend(commands(0..16, MAX_WAITING_BYTES / 16));
+        backlog.extend(commands(0..16, MAX_BACKLOG_BYTES / 16));
         assert!(backlog.is_full());
         backlog.take();
         assert!(!backlog.is_full());

@@ -8,28 +8,28 @@ use crate::net::{Held, Lane};
 use crate::node::threads::applier::ApplierTask;
 
 /// Maximum number of entry batches that are queued for the applying thread. The queue is larger (`TASKS` in `start.rs`), which leaves slots
-/// for snapshot tasks and for [`Driver::hand_over`], which queues the whole backlog.
-const MAX_AHEAD: usize = 8;
+/// for snapshot tasks and for [`Driver::send_after_backlog`], which queues the whole backlog.
+const MAX_QUEUED_BATCHES: usize = 8;
 /// Maximum number of append messages that are deferred while the backlog is full. A leader never has this many unacknowledged.
-const MAX_LATE: usize = 1024;
+const MAX_DEFERRED_APPENDS: usize = 1024;
 
 impl Driver {
     /// Passes batches to the applying thread as long as it has room.
     pub(super) fn feed_applier(&mut self) {
         let backlog = &mut self.state.committed;
-        while !backlog.is_empty() && self.tasks.len() < MAX_AHEAD {
+        while !backlog.is_empty() && self.tasks.len() < MAX_QUEUED_BATCHES {
             if let Err(
                 TrySendError::Full(ApplierTask::Apply(back))
                 | TrySendError::Disconnected(ApplierTask::Apply(back)),
             ) = self.tasks.try_send(ApplierTask::Apply(backlog.take()))
             {
-                return backlog.give_back(back);
+                return backlog.requeue(back);
             }
         }
     }
 
     /// Sends the whole backlog of committed entries to the applying thread, followed by `task`. Blocks while that thread's queue is full.
-    pub(super) fn hand_over(&mut self, task: ApplierTask) -> Result<(), ClusterError> {
+    pub(super) fn send_after_backlog(&mut self, task: ApplierTask) -> Result<(), ClusterError> {
         let stopped = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
         while !self.state.committed.is_empty() {
             let batch = self.state.committed.take();
@@ -40,7 +40,7 @@ impl Driver {
 
     /// Defers a leader's append message while the backlog is full, or returns the message if it can be handled now. A deferred message
     /// stays charged to the leader's memory budget, which applies backpressure without blocking votes and heartbeats.
-    pub(super) fn put_off(
+    pub(super) fn defer_if_backlog_full(
         &mut self,
         lane: Lane,
         message: Box<Message>,
@@ -52,14 +52,14 @@ impl Driver {
             return Some((message, held));
         }
         // Raft repeats lost messages.
-        if self.state.late.len() < MAX_LATE {
+        if self.state.late.len() < MAX_DEFERRED_APPENDS {
             self.state.late.push_back((lane, message, held));
         }
         None
     }
 
     /// Passes the deferred append messages to Raft, unless the backlog of unapplied entries is still full.
-    pub(super) fn take_late(&mut self) -> Result<(), ClusterError> {
+    pub(super) fn step_deferred_appends(&mut self) -> Result<(), ClusterError> {
         while !self.state.committed.is_full() {
             let Some((lane, message, held)) = self.state.late.pop_front() else { break };
             self.step(lane, *message)?;

@@ -25,7 +25,7 @@ impl Driver {
     /// urgent wait for the next heartbeat, so that they share one confirmation.
     pub(super) fn begin_leases(&mut self) {
         let now = boot_clock();
-        if !self.core.is_read_free() && self.state.lease.can_wait(now) {
+        if !self.core.can_piggyback_read() && self.state.lease.can_wait(now) {
             return;
         }
         let Some(round) = self.state.lease.confirm_wanted(now) else { return };
@@ -71,11 +71,11 @@ impl Driver {
     }
 
     /// Answers the requests that wait until no member can serve removed objects.
-    pub(super) fn releases(&mut self) {
+    pub(super) fn answer_releases(&mut self) {
         if self.state.releases.is_empty() {
             return;
         }
-        let leading = self.leading();
+        let leading = self.require_leader();
         let lease = &self.state.lease;
         let now = boot_clock();
         for (index, answer) in std::mem::take(&mut self.state.releases) {

@@ -63,7 +63,7 @@ impl Driver {
             self.core.tick();
             has_ticked = true;
         }
-        self.take_arrived()?;
+        self.handle_peer_inputs()?;
         if ticks.take(now) {
             self.core.tick();
             has_ticked = true;

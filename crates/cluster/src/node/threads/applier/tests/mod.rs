@@ -96,7 +96,7 @@ fn snapshot_through(index: u64, to: &Catalogue) -> Box<Verified> {
     let folder = tempfile::tempdir().unwrap();
     let source = catalogue_in(folder.path());
     let batch = purges(2..=index);
-    let inputs: Vec<_> = batch.iter().map(|committed| input(committed, &[])).collect();
+    let inputs: Vec<_> = batch.iter().map(|committed| to_catalogue_input(committed, &[])).collect();
     source.apply(&inputs).1.unwrap();
     let mut writer = source.snapshot().unwrap();
     let mut reader = to.receive().unwrap();
@@ -139,8 +139,8 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
 #[test]
 fn only_a_purge_hastens_the_next_sync() {
     let empty = || Committed::Command { index: 2, term: 1, data: Bytes::new() };
-    assert_eq!(sync_interval(&[empty()]), SYNC_EVERY);
-    assert_eq!(sync_interval(&[empty(), purge(3, request(3))]), SYNC_PURGES_EVERY);
+    assert_eq!(sync_interval(&[empty()]), SYNC_INTERVAL);
+    assert_eq!(sync_interval(&[empty(), purge(3, request(3))]), PURGE_SYNC_INTERVAL);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn a_frozen_snapshot_lets_the_log_be_cut() {
 #[test]
 fn outcomes_before_an_unreadable_entry_are_reported() {
     let Parts { reported, pending, applier, .. } = parts();
-    let (request, mut settled) = pending.begin().unwrap();
+    let (request, mut settled) = pending.register().unwrap();
     let foreign = Committed::Command {
         index: 3,
         term: 1,

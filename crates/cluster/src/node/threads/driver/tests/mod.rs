@@ -83,15 +83,15 @@ impl Place {
         message.set_msg_type(kind);
         change(&mut message);
         let arrived = PeerInput::Raft { lane, message: Box::new(message), held: Held::default() };
-        assert!(self.letterbox.arrived(arrived, 100).is_ok());
+        assert!(self.letterbox.put_peer_input(arrived, 100).is_ok());
     }
 
     /// One round of the thread's loop.
     fn turn(&mut self) {
-        self.driver.take_arrived().unwrap();
-        self.driver.marks();
+        self.driver.handle_peer_inputs().unwrap();
+        self.driver.report_log_progress();
         let output = self.driver.core.poll().unwrap();
-        self.driver.carry_out(output).unwrap();
+        self.driver.handle_output(output).unwrap();
     }
 
     /// A round at `now`, in which a heartbeat arrives.
@@ -101,7 +101,7 @@ impl Place {
     }
 
     fn wake_at(&mut self, ticks: &mut TickSchedule, now: Instant) {
-        self.driver.marks();
+        self.driver.report_log_progress();
         self.driver.advance(ticks, now).unwrap();
         self.turn();
         self.flush();

@@ -158,7 +158,7 @@ fn a_snapshot_is_in_the_state_machine_before_the_log_says_so() {
     ];
     assert_eq!(seen, expected);
     // The installation failed, or the applying thread has ended.
-    for answer in [Some(Err(stopped())), None] {
+    for answer in [Some(Err(stopped_error())), None] {
         let (done, installed) = crossbeam_channel::bounded(1);
         if let Some(answer) = answer {
             done.send(answer).unwrap();
