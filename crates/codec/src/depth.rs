@@ -17,11 +17,11 @@ pub const MAX_DEPTH: usize = 256;
 const MIN_DEPTH: usize = 16;
 /// Stack budget that limits nesting: `depth * size of the root type` should not exceed this many bytes. A debug build keeps about ten
 /// copies of each level's value on the stack.
-const PATH_BYTES: usize = 64 << 10;
+const STACK_BUDGET_BYTES: usize = 64 << 10;
 
 /// Maximum nesting depth of an archive whose root has the archived type `A`.
 pub(crate) const fn max_depth<A>() -> usize {
-    match PATH_BYTES.checked_div(size_of::<A>()) {
+    match STACK_BUDGET_BYTES.checked_div(size_of::<A>()) {
         Some(..MIN_DEPTH) => MIN_DEPTH,
         Some(levels @ ..MAX_DEPTH) => levels,
         _ => MAX_DEPTH,

@@ -24,7 +24,7 @@ pub const HEADROOM: usize = 16;
 /// Maximum number of encoded messages in the encoder's cache.
 const MAX_CACHED: usize = 64;
 /// Maximum time for which an encoded message is cached. Without a limit, adding the duration to an `Instant` could overflow and panic.
-const MAX_KEPT: Duration = Duration::from_hours(24);
+const MAX_CACHE_TTL: Duration = Duration::from_hours(24);
 
 /// The fields of a message's header, apart from its type.
 #[derive(Debug, Clone, Copy, Default)]
@@ -128,11 +128,11 @@ impl Encoder {
         V: Archive<Archived = Archived<T>>
             + for<'a, 'b> Serialize<LowSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, Failure>>,
     {
-        let slot = self.optimizer.slot(T::NAME);
-        self.encode_in(&slot, (type_id(T::NAME), T::VERSION), stamp, hint, value)
+        let slot = self.optimizer.get_or_create_profile(T::NAME);
+        self.encode_with_profile(&slot, (type_id(T::NAME), T::VERSION), stamp, hint, value)
     }
 
-    fn encode_in<V>(
+    fn encode_with_profile<V>(
         &self,
         slot: &TypeProfile,
         (type_id, version): (u32, u16),
@@ -143,7 +143,7 @@ impl Encoder {
     where
         V: for<'a, 'b> Serialize<LowSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, Failure>>,
     {
-        let (plan, measured) = slot.next();
+        let (plan, measured) = slot.plan_next_message();
         let started = measured.then(Instant::now);
         let Stamp { priority, ttl_ms, offset, time_us } = stamp;
         let flags = Flags::default();
@@ -173,7 +173,7 @@ impl Encoder {
         at_most: Duration,
         encode: impl FnOnce() -> Result<PooledBuffer, CodecError>,
     ) -> Result<SharedPacket, CodecError> {
-        let slot = self.optimizer.slot(T::NAME);
+        let slot = self.optimizer.get_or_create_profile(T::NAME);
         let key = (type_id(T::NAME), key);
         let now = Instant::now();
         if let Some(kept) = self.cache.lock().get(&key).filter(|kept| kept.until > now) {
@@ -181,7 +181,7 @@ impl Encoder {
             return Ok(kept.message.clone());
         }
         let message = encode()?.share();
-        let planned = slot.keeps_for().min(at_most).min(MAX_KEPT);
+        let planned = slot.cache_ttl().min(at_most).min(MAX_CACHE_TTL);
         // Without a plan, keep it long enough to notice repeated requests.
         let fresh_for = planned.max(at_most.min(Duration::from_millis(20)));
         let mut cache = self.cache.lock();
@@ -201,9 +201,9 @@ impl Encoder {
         &self,
         message: &[u8],
     ) -> Result<Option<PooledBuffer>, CodecError> {
-        let slot = self.optimizer.slot(T::NAME);
+        let slot = self.optimizer.get_or_create_profile(T::NAME);
         let (header, payload) = Header::parse(message)?;
-        if !slot.compresses(payload.len()) {
+        if !slot.should_compress(payload.len()) {
             return Ok(None);
         }
         let mut into = self.pool.acquire(HEADROOM + message.len())?;

@@ -13,7 +13,7 @@ use crate::error::CodecError;
 pub const HEADER_BYTES: usize = 32;
 
 const MAGIC: [u8; 2] = *b"SW";
-const LAYOUT: u8 = 1;
+const LAYOUT_VERSION: u8 = 1;
 
 /// The archive format of this build: little-endian, unaligned, 32-bit relative pointers. The upper four bits are unused.
 pub(crate) const FORMAT: u8 = 0b0000_1011;
@@ -71,7 +71,7 @@ impl Header {
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..2].copy_from_slice(&MAGIC);
-        bytes[2] = LAYOUT;
+        bytes[2] = LAYOUT_VERSION;
         bytes[3] = self.flags.0;
         bytes[4..8].copy_from_slice(&self.type_id.to_le_bytes());
         bytes[8..10].copy_from_slice(&self.version.to_le_bytes());
@@ -94,7 +94,7 @@ impl Header {
         if head[..2] != MAGIC {
             return Err(CodecError::NotAMessage { reason: "it does not begin with SW" });
         }
-        if head[2] != LAYOUT {
+        if head[2] != LAYOUT_VERSION {
             return Err(CodecError::NotAMessage { reason: "its header has another layout" });
         }
         // The upper half is unused. It will never describe the layout.

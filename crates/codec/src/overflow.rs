@@ -44,7 +44,7 @@ pub(crate) struct LengthForecast {
 impl LengthForecast {
     /// Predicts the length of a message that begins with `earlier` bytes and one write of `pending`
     /// bytes. `None` if there is no basis for a prediction yet.
-    fn len(&self, earlier: usize, pending: usize) -> Option<usize> {
+    fn predict_len(&self, earlier: usize, pending: usize) -> Option<usize> {
         let known = earlier + pending;
         if self.is_steady && known <= with_slack(self.last_len) {
             // So a message of another kind reserves a bounded multiple of its length.
@@ -114,7 +114,7 @@ impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollect
     pub(crate) fn push(&mut self, buffered: &[u8], pending: &[u8]) {
         let SpillBacklog { bytes: backlog, forecast } = &mut *self.backlog;
         if matches!(self.state, State::Undecided)
-            && let Some(len) = forecast.len(backlog.len() + buffered.len(), pending.len())
+            && let Some(len) = forecast.predict_len(backlog.len() + buffered.len(), pending.len())
         {
             self.state = State::InBacklog;
             if let Some(mut buffer) = (self.reserve)(len, slack(len))

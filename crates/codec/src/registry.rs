@@ -119,7 +119,7 @@ impl RegistryBuilder {
     /// # Errors
     /// [`CodecError::Registration`] when the type, or another type of the same id, is registered already.
     pub fn register_type<T: WireType>(&mut self) -> Result<&mut Self, CodecError> {
-        let info = TypeInfo::of::<T>(&pool()?)?;
+        let info = TypeInfo::of::<T>(&new_pool()?)?;
         let refuse = |reason| CodecError::Registration { name: T::NAME.to_owned(), reason };
         match self.registry.types.get(&info.id) {
             Some(known) if known.current.name == T::NAME => {
@@ -149,7 +149,7 @@ impl RegistryBuilder {
         if From::NAME != To::NAME {
             return refuse("both versions must have the same name");
         }
-        let infos = [TypeInfo::of::<From>(&pool()?)?, TypeInfo::of::<To>(&pool()?)?];
+        let infos = [TypeInfo::of::<From>(&new_pool()?)?, TypeInfo::of::<To>(&new_pool()?)?];
         let Some(known) = self.registry.types.get_mut(&infos[0].id) else {
             return refuse("register the current version first");
         };
@@ -198,7 +198,7 @@ impl RegistryBuilder {
     }
 }
 
-fn pool() -> Result<BufferPool, CodecError> {
+fn new_pool() -> Result<BufferPool, CodecError> {
     Ok(BufferPool::new(straightway_buffer::PoolConfig::tiered())?)
 }
 
@@ -304,7 +304,7 @@ impl TypeRegistry {
         let name = known.current.name;
         let unknown =
             CodecError::UnknownVersion { name, version: from, known: known.current.version };
-        let pool = pool()?;
+        let pool = new_pool()?;
         let step =
             |from, to| known.conversions.iter().find(|step| (step.from, step.to) == (from, to));
         let run = |step: &Conversion, bytes: &[u8]| (step.convert)(bytes, &pool);

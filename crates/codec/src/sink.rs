@@ -124,7 +124,7 @@ impl<'a> Sink<'a> {
             room
         } else if bytes.len() > SHORT_WRITE_BYTES {
             return self.spill(bytes);
-        } else if let Some(room) = self.room_after_spill(bytes.len()) {
+        } else if let Some(room) = self.spill_and_reserve(bytes.len()) {
             // No call takes the address of a short write, so the compiler can store a struct straight from registers.
             &mut room[..bytes.len()]
         } else {
@@ -136,7 +136,7 @@ impl<'a> Sink<'a> {
     /// Flushes the buffer, and reserves its first `len` bytes for the caller to fill. Returns the start of the buffer, or `None` if the
     /// sink is full.
     #[cold]
-    fn room_after_spill(&mut self, len: usize) -> Option<&mut [u8; SHORT_WRITE_BYTES]> {
+    fn spill_and_reserve(&mut self, len: usize) -> Option<&mut [u8; SHORT_WRITE_BYTES]> {
         self.spill(&[]);
         let room = self.buffer.first_chunk_mut()?;
         self.filled = len as u32;

@@ -24,7 +24,7 @@ pub fn fingerprint<T: WireType>() -> u32 {
     let pool = BufferPool::new(PoolConfig::tiered());
     let archive = pool.map_err(CodecError::from).and_then(|pool| RkyvCodec.encode(&example, &pool));
     let archive = archive.as_deref().unwrap_or_default();
-    let outline = ValueOutline::of(&example);
+    let outline = ValueOutline::from_value(&example);
     if archive.is_empty() || !depends_on_order(&tables::find(archive), &outline.collections) {
         return checksum(archive);
     }
@@ -39,7 +39,7 @@ fn depends_on_order(tables: &[ArchivedTable<'_>], collections: &[HashCollection]
     let is_fixed = |collection: &HashCollection| match collection {
         HashCollection::FixedOrder => true,
         HashCollection::RandomOrder { key_hashes } => {
-            tables.iter().any(|table| table.has_in_first_slots(key_hashes))
+            tables.iter().any(|table| table.has_keys_in_home_slots(key_hashes))
         }
     };
     tables.len() > collections.len() || !collections.iter().all(is_fixed)

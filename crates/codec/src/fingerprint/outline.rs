@@ -38,7 +38,7 @@ pub(super) struct UnsortedEntries<'a> {
 }
 
 impl ValueOutline {
-    pub(super) fn of(value: &(impl Serialize + ?Sized)) -> Self {
+    pub(super) fn from_value(value: &(impl Serialize + ?Sized)) -> Self {
         let mut outline = Self::default();
         outline.add(value);
         outline
@@ -47,29 +47,29 @@ impl ValueOutline {
     /// Records `value` in the outline. If serde fails on it, records an error marker, so that the remaining values are still included.
     fn add(&mut self, value: &(impl Serialize + ?Sized)) {
         if value.serialize(&mut *self).is_err() {
-            self.mark("error", &[]);
+            self.write_tagged("error", &[]);
         }
     }
 
-    fn mark(&mut self, kind: &str, bytes: &[u8]) {
+    fn write_tagged(&mut self, kind: &str, bytes: &[u8]) {
         self.bytes.extend(kind.bytes().chain((bytes.len() as u64).to_le_bytes()));
         self.bytes.extend(bytes);
     }
 
-    fn variant(&mut self, index: u32) -> &mut Self {
+    fn write_variant(&mut self, index: u32) -> &mut Self {
         index.hash(&mut self.hasher);
-        self.mark("variant", &index.to_le_bytes());
+        self.write_tagged("variant", &index.to_le_bytes());
         self
     }
 
-    fn entries(&mut self, type_name: &'static str) -> UnsortedEntries<'_> {
+    fn begin_entries(&mut self, type_name: &'static str) -> UnsortedEntries<'_> {
         UnsortedEntries { parent: self, items: Vec::new(), key_hashes: Vec::new(), type_name }
     }
 }
 
 impl UnsortedEntries<'_> {
     fn add_key(&mut self, key: &(impl Serialize + ?Sized)) {
-        let entry = ValueOutline::of(key);
+        let entry = ValueOutline::from_value(key);
         self.key_hashes.push(entry.hasher.finish());
         self.items.push(entry);
     }
@@ -81,13 +81,13 @@ impl UnsortedEntries<'_> {
     }
 
     fn finish(mut self, kind: &str) {
-        self.parent.mark(kind, &(self.items.len() as u64).to_le_bytes());
+        self.parent.write_tagged(kind, &(self.items.len() as u64).to_le_bytes());
         if self.items.len() > 1 {
             self.parent.collections.extend(classify(self.type_name, self.key_hashes));
         }
         self.items.sort_unstable_by(|a, b| a.bytes.cmp(&b.bytes));
         for entry in self.items {
-            self.parent.mark("entry", &entry.bytes);
+            self.parent.write_tagged("entry", &entry.bytes);
             self.parent.collections.extend(entry.collections);
         }
     }
@@ -128,7 +128,7 @@ macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
         fn $method(self, value: $type) -> Result<(), Error> {
             value.hash(&mut self.hasher);
-            self.mark(stringify!($type), &value.to_le_bytes());
+            self.write_tagged(stringify!($type), &value.to_le_bytes());
             Ok(())
         }
     )*};
@@ -150,44 +150,44 @@ impl<'a> Serializer for &'a mut ValueOutline {
     integers!(serialize_u128: u128, serialize_i128: i128);
 
     fn serialize_bool(self, value: bool) -> Result<(), Error> {
-        self.mark("bool", &[]);
+        self.write_tagged("bool", &[]);
         self.serialize_u8(value.into())
     }
 
     fn serialize_char(self, value: char) -> Result<(), Error> {
-        self.mark("char", &[]);
+        self.write_tagged("char", &[]);
         self.serialize_u32(value.into())
     }
 
     fn serialize_f32(self, value: f32) -> Result<(), Error> {
-        self.mark("f32", &value.to_le_bytes());
+        self.write_tagged("f32", &value.to_le_bytes());
         Ok(())
     }
 
     fn serialize_f64(self, value: f64) -> Result<(), Error> {
-        self.mark("f64", &value.to_le_bytes());
+        self.write_tagged("f64", &value.to_le_bytes());
         Ok(())
     }
 
     fn serialize_str(self, value: &str) -> Result<(), Error> {
         value.hash(&mut self.hasher);
-        self.mark("str", value.as_bytes());
+        self.write_tagged("str", value.as_bytes());
         Ok(())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
         value.hash(&mut self.hasher);
-        self.mark("bytes", value);
+        self.write_tagged("bytes", value);
         Ok(())
     }
 
     fn serialize_none(self) -> Result<(), Error> {
-        self.variant(0);
+        self.write_variant(0);
         Ok(())
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
-        value.serialize(self.variant(1))
+        value.serialize(self.write_variant(1))
     }
 
     fn serialize_unit(self) -> Result<(), Error> {
@@ -199,7 +199,7 @@ impl<'a> Serializer for &'a mut ValueOutline {
     }
 
     fn serialize_unit_variant(self, _: &str, index: u32, _: &str) -> Result<(), Error> {
-        self.variant(index);
+        self.write_variant(index);
         Ok(())
     }
 
@@ -218,7 +218,7 @@ impl<'a> Serializer for &'a mut ValueOutline {
         _: &str,
         value: &T,
     ) -> Result<(), Error> {
-        value.serialize(self.variant(index))
+        value.serialize(self.write_variant(index))
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
@@ -236,7 +236,7 @@ impl<'a> Serializer for &'a mut ValueOutline {
         _: &str,
         _: usize,
     ) -> Result<Self, Error> {
-        Ok(self.variant(index))
+        Ok(self.write_variant(index))
     }
 
     fn serialize_struct(self, _: &str, _: usize) -> Result<Self, Error> {
@@ -250,19 +250,19 @@ impl<'a> Serializer for &'a mut ValueOutline {
         _: &str,
         _: usize,
     ) -> Result<Self, Error> {
-        Ok(self.variant(index))
+        Ok(self.write_variant(index))
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<UnsortedEntries<'a>, Error> {
-        Ok(self.entries(""))
+        Ok(self.begin_entries(""))
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<UnsortedEntries<'a>, Error> {
-        Ok(self.entries(""))
+        Ok(self.begin_entries(""))
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
-        let mut entries = self.entries(type_name::<I>());
+        let mut entries = self.begin_entries(type_name::<I>());
         items.into_iter().for_each(|item| entries.add_key(&item));
         ser::SerializeSeq::end(entries)
     }
@@ -271,7 +271,7 @@ impl<'a> Serializer for &'a mut ValueOutline {
     where
         I: IntoIterator<Item = (K, V)>,
     {
-        let mut entries = self.entries(type_name::<I>());
+        let mut entries = self.begin_entries(type_name::<I>());
         for (key, value) in pairs {
             entries.add_key(&key);
             entries.add_value(&value);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 const EMPTY: u8 = 0xff;
 /// The number of hash table control bytes (one per slot) that rkyv probes at a time.
-const GROUP: usize = 16;
+const PROBE_GROUP_SLOTS: usize = 16;
 
 /// A hash table with at least two entries.
 pub(super) struct ArchivedTable<'a> {
@@ -17,11 +17,11 @@ pub(super) struct ArchivedTable<'a> {
 
 /// Finds the tables of an archive that have at least two entries.
 pub(super) fn find(archive: &[u8]) -> Vec<ArchivedTable<'_>> {
-    (0..archive.len()).filter_map(|root| ArchivedTable::at(archive, root)).collect()
+    (0..archive.len()).filter_map(|root| ArchivedTable::parse_at(archive, root)).collect()
 }
 
 impl<'a> ArchivedTable<'a> {
-    fn at(archive: &'a [u8], root: usize) -> Option<Self> {
+    fn parse_at(archive: &'a [u8], root: usize) -> Option<Self> {
         let [pointer, len, slots, ..] = *archive[root..].as_chunks::<4>().0 else { return None };
         let len = usize::try_from(u32::from_le_bytes(len)).ok()?;
         let slots = usize::try_from(u32::from_le_bytes(slots)).ok()?;
@@ -29,7 +29,9 @@ impl<'a> ArchivedTable<'a> {
             return None;
         }
         let start = root.checked_add_signed(isize::try_from(i32::from_le_bytes(pointer)).ok()?)?;
-        let all = archive[..root].get(start..)?.get(..slots.next_multiple_of(GROUP) + GROUP - 1)?;
+        let all = archive[..root]
+            .get(start..)?
+            .get(..slots.next_multiple_of(PROBE_GROUP_SLOTS) + PROBE_GROUP_SLOTS - 1)?;
         let (controls, repeated) = all.split_at(slots);
         let is_table = controls.iter().filter(|control| **control < 0x80).count() == len
             && controls.iter().all(|control| *control < 0x80 || *control == EMPTY)
@@ -42,7 +44,7 @@ impl<'a> ArchivedTable<'a> {
 
     /// Whether the hash table holds exactly the keys in `key_hashes`, each in its home slot (no collisions). Its layout is then independent
     /// of insertion order.
-    pub(super) fn has_in_first_slots(&self, key_hashes: &[u64]) -> bool {
+    pub(super) fn has_keys_in_home_slots(&self, key_hashes: &[u64]) -> bool {
         let mut taken = BTreeSet::new();
         key_hashes.len() == self.len
             && key_hashes.iter().all(|hash| {

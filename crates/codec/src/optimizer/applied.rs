@@ -16,7 +16,7 @@ pub(crate) struct PlanOverrides {
 
 impl PlanOverrides {
     /// Applies these overrides to the optimizer's plan.
-    pub(crate) fn over(self, plan: Plan) -> Plan {
+    pub(crate) fn apply_to(self, plan: Plan) -> Plan {
         let narrow = |value: u128| u16::try_from(value.max(1)).unwrap_or(u16::MAX);
         Plan {
             reserve: self

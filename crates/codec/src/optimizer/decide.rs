@@ -17,23 +17,23 @@ pub struct Plan {
 }
 
 /// Buffer pooling is enabled for a type once more than this many messages have been encoded.
-const FREQUENT: u64 = 100;
+const POOL_AFTER_MESSAGES: u64 = 100;
 /// Smallest payload that is compressed, in bytes, for types whose average message is larger than
 /// this.
-const COMPRESS_FROM: u16 = 1024;
+const MIN_COMPRESS_BYTES: u16 = 1024;
 /// Smallest payload that is compressed, in bytes, for types with short messages. Even those shrink
 /// with a dictionary.
-const COMPRESS_SHORT_FROM: u16 = 64;
+const MIN_SHORT_COMPRESS_BYTES: u16 = 64;
 /// Compression stays on while the ratio of compressed to plain size is below this.
-const KEEPS_BELOW: f64 = 0.8;
+const STOP_COMPRESSION_RATIO: f64 = 0.8;
 /// Compression is switched on again when the ratio of compressed to plain size is below this.
-const BEGINS_BELOW: f64 = 0.75;
+const RESUME_COMPRESSION_RATIO: f64 = 0.75;
 /// Number of bytes that must have been compressed before the measured ratio is trusted.
-const BELIEVED_AFTER: u64 = 16 * 1024;
+const MIN_RATIO_SAMPLE_BYTES: u64 = 16 * 1024;
 /// How long an encoded message is cached, in milliseconds.
-const CACHE_MS: u16 = 250;
+const CACHE_TTL_MS: u16 = 250;
 /// Encoded forms are cached if encoding takes longer than this on average.
-const CACHE_ABOVE: Duration = Duration::from_millis(1);
+const SLOW_ENCODE_TIME: Duration = Duration::from_millis(1);
 
 /// Computes a type's next encoding [`Plan`] from its statistics and its current plan, `now`. A pure function.
 pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
@@ -45,24 +45,25 @@ pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
     let wanted = u32::try_from(stats.recent_max.next_multiple_of(64)).unwrap_or(u32::MAX);
     let settled = now.reserve >= wanted && now.reserve / 2 <= wanted;
     let reserve = if settled { now.reserve } else { wanted };
-    let large = stats.average_size > f64::from(COMPRESS_FROM);
-    let pays = if stats.compressed_from < BELIEVED_AFTER {
+    let large = stats.average_size > f64::from(MIN_COMPRESS_BYTES);
+    let pays = if stats.compressed_from < MIN_RATIO_SAMPLE_BYTES {
         true
     } else {
         let ratio = stats.compressed_to as f64 / stats.compressed_from as f64;
-        ratio < if now.compress_from > 0 { KEEPS_BELOW } else { BEGINS_BELOW }
+        ratio
+            < if now.compress_from > 0 { STOP_COMPRESSION_RATIO } else { RESUME_COMPRESSION_RATIO }
     };
-    let dear = stats.average_time > CACHE_ABOVE;
+    let dear = stats.average_time > SLOW_ENCODE_TIME;
     let reused = stats.reused * 2 > stats.serialization_count;
     Plan {
         reserve,
-        pool: now.pool || stats.serialization_count > FREQUENT,
+        pool: now.pool || stats.serialization_count > POOL_AFTER_MESSAGES,
         compress_from: match (pays, large) {
             (false, _) => 0,
-            (true, true) => COMPRESS_FROM,
-            (true, false) => COMPRESS_SHORT_FROM,
+            (true, true) => MIN_COMPRESS_BYTES,
+            (true, false) => MIN_SHORT_COMPRESS_BYTES,
         },
-        cache_ms: if dear || reused { CACHE_MS } else { 0 },
+        cache_ms: if dear || reused { CACHE_TTL_MS } else { 0 },
     }
 }
 

@@ -72,14 +72,14 @@ pub(crate) struct TypeProfile {
     /// The packed [`Plan`]. It is written only while `known` is locked, so that a new measurement cannot overwrite a concurrent override by
     /// the application.
     plan: AtomicU64,
-    /// The application's override for the minimum payload size to compress, or [`UNDECIDED`] if there is none. It is atomic because it is
-    /// read for every payload.
+    /// The application's override for the minimum payload size to compress, or [`AUTO_THRESHOLD`] if there is none. It is atomic because it
+    /// is read for every payload.
     compress_from: AtomicUsize,
     known: Mutex<Known>,
 }
 
 /// The value of `compress_from` when the program leaves the threshold to the optimizer.
-const UNDECIDED: usize = usize::MAX;
+const AUTO_THRESHOLD: usize = usize::MAX;
 
 #[derive(Debug, Default)]
 struct Known {
@@ -90,7 +90,7 @@ struct Known {
 /// One message in this many is measured.
 const SAMPLE_EVERY: u64 = 64;
 /// Number of initial messages of a type that are all measured, to learn quickly.
-const LEARN_FROM: u64 = 128;
+const WARMUP_MESSAGES: u64 = 128;
 
 impl SerializationOptimizer {
     /// Creates an optimizer without statistics.
@@ -103,7 +103,7 @@ impl SerializationOptimizer {
         self.mode
     }
 
-    pub(crate) fn slot(&self, name: &'static str) -> Arc<TypeProfile> {
+    pub(crate) fn get_or_create_profile(&self, name: &'static str) -> Arc<TypeProfile> {
         if let Some(slot) = self.find(name) {
             return slot;
         }
@@ -117,7 +117,7 @@ impl SerializationOptimizer {
             mode: self.mode,
             count: AtomicU64::new(0),
             plan: AtomicU64::new(0),
-            compress_from: AtomicUsize::new(UNDECIDED),
+            compress_from: AtomicUsize::new(AUTO_THRESHOLD),
             known: Mutex::default(),
         });
         slots.push(slot.clone());
@@ -132,7 +132,7 @@ impl SerializationOptimizer {
 
     /// Counts a message that was encoded without the [`Encoder`](crate::Encoder).
     pub fn record_serialization(&self, type_name: &'static str, size: usize, took: Duration) {
-        let slot = self.slot(type_name);
+        let slot = self.get_or_create_profile(type_name);
         slot.count.fetch_add(1, Ordering::Relaxed);
         slot.record(size, took);
     }
@@ -143,14 +143,14 @@ impl SerializationOptimizer {
     }
 
     /// Returns the encoding [`Plan`] that a type's current statistics suggest.
-    pub(crate) fn wanted(&self, type_name: &str) -> Option<Plan> {
+    pub(crate) fn suggested_plan(&self, type_name: &str) -> Option<Plan> {
         self.find(type_name).map(|slot| decide(&slot.stats(), slot.plan()))
     }
 
     /// Sets the application's overrides for a type, replacing any earlier overrides. Does nothing unless the mode is [`OptimizerMode::On`].
-    pub(crate) fn apply(&self, type_name: &'static str, applied: PlanOverrides) {
+    pub(crate) fn set_overrides(&self, type_name: &'static str, applied: PlanOverrides) {
         if self.mode == OptimizerMode::On {
-            self.slot(type_name).apply(applied);
+            self.get_or_create_profile(type_name).set_overrides(applied);
         }
     }
 
@@ -165,18 +165,18 @@ impl SerializationOptimizer {
 
 impl TypeProfile {
     /// Returns the encoding [`Plan`] for the next message, and whether to measure that message.
-    pub(crate) fn next(&self) -> (Plan, bool) {
+    pub(crate) fn plan_next_message(&self) -> (Plan, bool) {
         if self.mode == OptimizerMode::Off {
             return (Plan::default(), false);
         }
         // Two separate steps: a race may miscount a message, but no thread waits for another.
         let turn = self.count.load(Ordering::Relaxed);
         self.count.store(turn + 1, Ordering::Relaxed);
-        (self.in_force(), turn < LEARN_FROM || turn.is_multiple_of(SAMPLE_EVERY))
+        (self.effective_plan(), turn < WARMUP_MESSAGES || turn.is_multiple_of(SAMPLE_EVERY))
     }
 
     /// Returns the encoding [`Plan`] to use. This is the default plan unless the mode is [`OptimizerMode::On`].
-    pub(crate) fn in_force(&self) -> Plan {
+    pub(crate) fn effective_plan(&self) -> Plan {
         if self.mode == OptimizerMode::On { self.plan() } else { Plan::default() }
     }
 
@@ -185,27 +185,28 @@ impl TypeProfile {
         Plan::unpack(self.plan.load(Ordering::Relaxed))
     }
 
-    fn apply(&self, applied: PlanOverrides) {
+    fn set_overrides(&self, applied: PlanOverrides) {
         let mut known = self.known.lock();
         known.applied = applied;
-        let from = known.applied.compress_from.map_or(UNDECIDED, |from| from.min(UNDECIDED - 1));
+        let from =
+            known.applied.compress_from.map_or(AUTO_THRESHOLD, |from| from.min(AUTO_THRESHOLD - 1));
         self.compress_from.store(from, Ordering::Relaxed);
-        self.plan.store(applied.over(Plan::default()).pack(), Ordering::Relaxed);
+        self.plan.store(applied.apply_to(Plan::default()).pack(), Ordering::Relaxed);
     }
 
     /// How long an encoded message of this type is cached.
-    pub(crate) fn keeps_for(&self) -> Duration {
-        let planned = || Duration::from_millis(u64::from(self.in_force().cache_ms));
+    pub(crate) fn cache_ttl(&self) -> Duration {
+        let planned = || Duration::from_millis(u64::from(self.effective_plan().cache_ms));
         self.known.lock().applied.keep_for.unwrap_or_else(planned)
     }
 
     /// Whether to compress a payload of this length. Types that did not shrink enough are tried again now and then.
-    pub(crate) fn compresses(&self, len: usize) -> bool {
+    pub(crate) fn should_compress(&self, len: usize) -> bool {
         if self.mode != OptimizerMode::On {
             return true;
         }
         let from = self.compress_from.load(Ordering::Relaxed);
-        if from != UNDECIDED {
+        if from != AUTO_THRESHOLD {
             return len >= from;
         }
         let from = usize::from(self.plan().compress_from);
@@ -222,7 +223,7 @@ impl TypeProfile {
         let falling = stats.recent_max - stats.recent_max / 16;
         stats.recent_max = falling.max(size as u64);
         let decided = decide(&self.with_means(*stats), self.plan());
-        self.plan.store(known.applied.over(decided).pack(), Ordering::Relaxed);
+        self.plan.store(known.applied.apply_to(decided).pack(), Ordering::Relaxed);
     }
 
     pub(crate) fn record_compression(&self, from: usize, to: usize) {
@@ -265,10 +266,18 @@ mod tests {
             let optimizer = SerializationOptimizer::new(mode);
             let wanted = [OptimizationStrategy::UsePool { type_name: "t".to_owned() }];
             optimizer.apply_optimizations("t", &wanted);
-            assert_eq!(optimizer.slot("t").in_force().pool, acts, "{mode:?}");
+            assert_eq!(
+                optimizer.get_or_create_profile("t").effective_plan().pool,
+                acts,
+                "{mode:?}"
+            );
             // Slow to encode, so its encoded form is kept if the optimizer is on.
             optimizer.record_serialization("t", 100, Duration::from_millis(5));
-            assert_eq!(optimizer.slot("t").in_force().cache_ms > 0, acts, "{mode:?}");
+            assert_eq!(
+                optimizer.get_or_create_profile("t").effective_plan().cache_ms > 0,
+                acts,
+                "{mode:?}"
+            );
             let shown = optimizer.optimize_type("t");
             assert!(
                 shown.iter().any(|strategy| matches!(strategy, OptimizationStrategy::Cache { .. }))
@@ -293,14 +302,14 @@ mod tests {
         for _ in 0..=101 {
             optimizer.record_serialization("t", 100, Duration::from_micros(1));
         }
-        let slot = optimizer.slot("t");
-        assert_eq!((in_force().reserve, slot.keeps_for()), (100_000, ttl));
-        assert_eq!([threshold - 1, threshold].map(|len| slot.compresses(len)), [false, true]);
+        let slot = optimizer.get_or_create_profile("t");
+        assert_eq!((in_force().reserve, slot.cache_ttl()), (100_000, ttl));
+        assert_eq!([threshold - 1, threshold].map(|len| slot.should_compress(len)), [false, true]);
         assert!(in_force().pool, "decided by the optimizer, as nothing was said about it");
 
         optimizer.apply_optimizations("t", &[]);
         optimizer.record_serialization("t", 100, Duration::from_micros(1));
         let decided = Plan { reserve: 128, pool: true, compress_from: 64, cache_ms: 0 };
-        assert_eq!((in_force(), slot.keeps_for()), (decided, Duration::ZERO));
+        assert_eq!((in_force(), slot.cache_ttl()), (decided, Duration::ZERO));
     }
 }

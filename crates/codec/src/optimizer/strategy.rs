@@ -37,7 +37,7 @@ pub enum OptimizationStrategy {
 impl SerializationOptimizer {
     /// The strategies that the statistics of a type suggest now.
     pub fn optimize_type(&self, type_name: &str) -> Vec<OptimizationStrategy> {
-        self.wanted(type_name).map_or_else(Vec::new, |plan| strategies(plan, type_name))
+        self.suggested_plan(type_name).map_or_else(Vec::new, |plan| strategies(plan, type_name))
     }
 
     /// Applies strategies to a type, replacing any applied earlier. They override later measurements, and the optimizer chooses only the
@@ -48,7 +48,7 @@ impl SerializationOptimizer {
         type_name: &'static str,
         strategies: &[OptimizationStrategy],
     ) {
-        self.apply(type_name, decisions(strategies, type_name));
+        self.set_overrides(type_name, to_overrides(strategies, type_name));
     }
 }
 
@@ -68,7 +68,7 @@ fn strategies(plan: Plan, type_name: &str) -> Vec<OptimizationStrategy> {
 }
 
 /// Converts the strategies for the type `name` into plan overrides. Strategies for other types are ignored.
-fn decisions(strategies: &[OptimizationStrategy], name: &str) -> PlanOverrides {
+fn to_overrides(strategies: &[OptimizationStrategy], name: &str) -> PlanOverrides {
     let mut applied = PlanOverrides::default();
     for strategy in strategies {
         match strategy {
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn plans_and_strategies_say_the_same() {
         let plan = Plan { reserve: 960, pool: true, compress_from: 1024, cache_ms: 250 };
-        let applied = |name| decisions(&strategies(plan, "t"), name).over(Plan::default());
+        let applied = |name| to_overrides(&strategies(plan, "t"), name).apply_to(Plan::default());
         assert_eq!((applied("t"), applied("other")), (plan, Plan::default()));
     }
 }

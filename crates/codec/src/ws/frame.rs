@@ -27,7 +27,7 @@ const FIN: u8 = 0x80;
 const RSV1: u8 = 0x40;
 
 /// Builds an unmasked frame header whose first byte is `first`. Returns `(array, n)`, where the header is the last `n` bytes of `array`.
-fn head(first: u8, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
+fn encode_head(first: u8, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
     let mut head = [0; MAX_HEAD_BYTES];
     let used = match len {
         0..=125 => {
@@ -52,7 +52,7 @@ fn head(first: u8, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
 /// Builds the header of a final, unmasked frame with `len` payload bytes. Returns `(array, n)`, where the header is the last `n` bytes of
 /// `array`.
 pub fn frame_head(opcode: Opcode, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
-    head(FIN | opcode as u8, len)
+    encode_head(FIN | opcode as u8, len)
 }
 
 /// Turns the contents of a buffer into one final, unmasked frame. The header is written into the headroom, so nothing moves.
@@ -60,17 +60,17 @@ pub fn frame_head(opcode: Opcode, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
 /// # Errors
 /// [`CodecError::Buffer`] if the header does not fit into the headroom. [`MAX_HEAD_BYTES`] are always enough.
 pub fn put_head(buffer: &mut PooledBuffer, opcode: Opcode) -> Result<(), CodecError> {
-    put(buffer, FIN | opcode as u8)
+    prepend_head(buffer, FIN | opcode as u8)
 }
 
 /// Prepends the header of a final, unmasked frame to `buffer`, with the compression bit (RSV1) set. Use it instead of [`put_head`] for
 /// payloads compressed by [`super::deflate()`].
 pub fn put_head_deflated(buffer: &mut PooledBuffer, opcode: Opcode) -> Result<(), CodecError> {
-    put(buffer, FIN | RSV1 | opcode as u8)
+    prepend_head(buffer, FIN | RSV1 | opcode as u8)
 }
 
-fn put(buffer: &mut PooledBuffer, first: u8) -> Result<(), CodecError> {
-    let (head, used) = head(first, buffer.len());
+fn prepend_head(buffer: &mut PooledBuffer, first: u8) -> Result<(), CodecError> {
+    let (head, used) = encode_head(first, buffer.len());
     buffer.prepend(used)?.copy_from_slice(&head[MAX_HEAD_BYTES - used..]);
     Ok(())
 }

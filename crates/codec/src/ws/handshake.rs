@@ -50,7 +50,8 @@ pub fn tokens(value: &str) -> impl Iterator<Item = &str> + Clone {
 pub fn answer_deflate(value: &str) -> Option<&'static str> {
     tokens(value).find_map(|offer| {
         let mut parts = offer.split(';').map(str::trim);
-        let is_accepted = parts.next() == Some("permessage-deflate") && acceptable(parts);
+        let is_accepted =
+            parts.next() == Some("permessage-deflate") && are_parameters_acceptable(parts);
         // An offer that names the server's window is accepted only by an answer that names it too (RFC 7692, 7.1.2.1).
         let answer = if offer.contains("server_max_window_bits") {
             DEFLATE_ANSWER_WITH_WINDOW
@@ -73,7 +74,7 @@ pub const DEFLATE_ANSWER: &str =
 
 const DEFLATE_ANSWER_WITH_WINDOW: &str = "permessage-deflate; server_no_context_takeover; client_no_context_takeover; server_max_window_bits=15";
 
-fn acceptable<'a>(parameters: impl Iterator<Item = &'a str>) -> bool {
+fn are_parameters_acceptable<'a>(parameters: impl Iterator<Item = &'a str>) -> bool {
     let mut seen = Vec::new();
     for parameter in parameters {
         let (name, value) = match parameter.split_once('=') {

@@ -76,7 +76,7 @@ struct Message {
     checked: usize,
 }
 
-fn protocol(what: &'static str) -> Violation {
+fn protocol_violation(what: &'static str) -> Violation {
     Violation { code: CloseCode::Protocol, what }
 }
 
@@ -152,7 +152,7 @@ impl FrameReader {
             self.frame = (!complete).then_some(frame);
             if frame.opcode >= 8 {
                 if whole_at_once {
-                    return control(frame.opcode, &input[start..taken])
+                    return parse_control(frame.opcode, &input[start..taken])
                         .map(|incoming| (taken, Some(incoming)));
                 }
                 self.control.extend_from_slice(&input[start..taken]);
@@ -160,15 +160,17 @@ impl FrameReader {
                     return Ok((taken, None));
                 }
                 self.control_done = true;
-                return control(frame.opcode, &self.control)
+                return parse_control(frame.opcode, &self.control)
                     .map(|incoming| (taken, Some(incoming)));
             }
-            let Some(mut message) = self.under_way else { return Err(protocol("a lost message")) };
+            let Some(mut message) = self.under_way else {
+                return Err(protocol_violation("a lost message"));
+            };
             let single = whole_at_once && frame.fin && self.message.is_empty();
             if single && !message.deflated {
                 self.under_way = None;
                 let payload = &input[start..taken];
-                return Ok((taken, Some(data(message.text, payload)?)));
+                return Ok((taken, Some(parse_data(message.text, payload)?)));
             }
             self.message.extend_from_slice(&input[start..taken]);
             if message.text && !message.deflated {
@@ -192,7 +194,7 @@ impl FrameReader {
         } else if message.text && message.checked < self.message.len() {
             return Err(NOT_UTF8);
         }
-        data(message.text, &self.message)
+        parse_data(message.text, &self.message)
     }
 
     /// Reads frame header bytes from `input`. Returns the number of bytes consumed and, once it is complete, the parsed header.
@@ -201,7 +203,7 @@ impl FrameReader {
         loop {
             let have = usize::from(self.head_len);
             if have >= 2 {
-                self.check_first_two()?;
+                self.check_first_two_bytes()?;
             }
             let needed = head_len(&self.head[..have]);
             if have == needed {
@@ -220,33 +222,37 @@ impl FrameReader {
     }
 
     /// Checks the first two bytes, before the rest of the header has arrived.
-    fn check_first_two(&self) -> Result<(), Violation> {
+    fn check_first_two_bytes(&self) -> Result<(), Violation> {
         let [first, second] = [self.head[0], self.head[1]];
         let fin = first & 0x80 != 0;
         let rsv1 = first & 0x40 != 0;
         let opcode = first & 0x0f;
         let control = opcode >= 8;
         if first & 0x30 != 0 || rsv1 && !self.deflate {
-            return Err(protocol("a reserved bit without an extension that gives it a meaning"));
+            return Err(protocol_violation(
+                "a reserved bit without an extension that gives it a meaning",
+            ));
         }
         if !matches!(opcode, 0 | 1 | 2 | 8 | 9 | 10) {
-            return Err(protocol("a reserved opcode"));
+            return Err(protocol_violation("a reserved opcode"));
         }
         if control && (!fin || rsv1) {
-            return Err(protocol("a control frame in pieces or compressed"));
+            return Err(protocol_violation("a control frame in pieces or compressed"));
         }
         if control && second & 0x7f > 125 {
-            return Err(protocol("a control frame of more than 125 bytes"));
+            return Err(protocol_violation("a control frame of more than 125 bytes"));
         }
         match (opcode, &self.under_way) {
-            (0, None) => return Err(protocol("a continuation of nothing")),
-            (0, Some(_)) if rsv1 => return Err(protocol("a compressed bit inside a message")),
-            (1 | 2, Some(_)) => return Err(protocol("a new message inside another")),
+            (0, None) => return Err(protocol_violation("a continuation of nothing")),
+            (0, Some(_)) if rsv1 => {
+                return Err(protocol_violation("a compressed bit inside a message"));
+            }
+            (1 | 2, Some(_)) => return Err(protocol_violation("a new message inside another")),
             _ => {}
         }
         match (self.role, second & 0x80 != 0) {
-            (Role::Server, false) => Err(protocol("a frame that is not masked")),
-            (Role::Client, true) => Err(protocol("a masked frame from a server")),
+            (Role::Server, false) => Err(protocol_violation("a frame that is not masked")),
+            (Role::Client, true) => Err(protocol_violation("a masked frame from a server")),
             _ => Ok(()),
         }
     }
@@ -265,10 +271,10 @@ impl FrameReader {
             short => (u64::from(short), 2),
         };
         if len >> 63 != 0 {
-            return Err(protocol("a length beyond 63 bits"));
+            return Err(protocol_violation("a length beyond 63 bits"));
         }
         if key_at == 4 && len < 126 || key_at == 10 && len <= 0xffff {
-            return Err(protocol("a length that is not in its shortest form"));
+            return Err(protocol_violation("a length that is not in its shortest form"));
         }
         let key = (head[1] & 0x80 != 0).then(|| std::array::from_fn(|n| head[key_at + n]));
         if opcode < 8 {
@@ -308,7 +314,7 @@ fn head_len(head: &[u8]) -> usize {
     2 + length + if second & 0x80 != 0 { 4 } else { 0 }
 }
 
-fn data(text: bool, payload: &[u8]) -> Result<Incoming<'_>, Violation> {
+fn parse_data(text: bool, payload: &[u8]) -> Result<Incoming<'_>, Violation> {
     if text {
         simdutf8::basic::from_utf8(payload).map(Incoming::Text).map_err(|_| NOT_UTF8)
     } else {
@@ -316,17 +322,18 @@ fn data(text: bool, payload: &[u8]) -> Result<Incoming<'_>, Violation> {
     }
 }
 
-fn control(opcode: u8, payload: &[u8]) -> Result<Incoming<'_>, Violation> {
+fn parse_control(opcode: u8, payload: &[u8]) -> Result<Incoming<'_>, Violation> {
     match opcode {
         9 => Ok(Incoming::Ping(payload)),
         10 => Ok(Incoming::Pong(payload)),
         _ if payload.is_empty() => Ok(Incoming::Close(None)),
         _ => {
-            let (code, reason) =
-                payload.split_first_chunk::<2>().ok_or(protocol("a close frame of one byte"))?;
+            let (code, reason) = payload
+                .split_first_chunk::<2>()
+                .ok_or(protocol_violation("a close frame of one byte"))?;
             let code = u16::from_be_bytes(*code);
             if !may_be_sent(code) {
-                return Err(protocol("a close code that must not be sent"));
+                return Err(protocol_violation("a close code that must not be sent"));
             }
             let reason = simdutf8::basic::from_utf8(reason).map_err(|_| NOT_UTF8)?;
             Ok(Incoming::Close(Some((code, reason))))
