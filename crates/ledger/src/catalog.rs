@@ -47,7 +47,7 @@ pub(crate) enum EditScope {
 
 impl Catalog {
     pub(crate) fn new(state: Snapshot) -> Self {
-        let indexes = Indexes::of(&state);
+        let indexes = Indexes::from_snapshot(&state);
         Self { state, indexes, effects: Effects::default() }
     }
 
@@ -75,7 +75,7 @@ impl Catalog {
         self.state.leases.get(&id).ok_or(LedgerError::LeaseEnded)
     }
 
-    pub(crate) fn check_room(&self, further_keys: usize) -> Result<(), LedgerError> {
+    pub(crate) fn check_key_capacity(&self, further_keys: usize) -> Result<(), LedgerError> {
         if further_keys > 0 && self.indexes.keys.index.len() + further_keys > MAX_KEY_USES {
             let advice = "remove artifacts, or choose fewer files";
             return Err(LedgerError::Limit { what: "keys", limit: MAX_KEY_USES, advice });
@@ -120,7 +120,7 @@ impl Catalog {
         })
     }
 
-    /// Applies `edit` to an item, creating an empty item if needed. Removes the item afterwards unless [`Item::lasts`] is true.
+    /// Applies `edit` to an item, creating an empty item if needed. Removes the item afterwards unless [`Item::should_retain`] is true.
     pub(crate) fn edit_item(
         &mut self,
         id: &ItemId,
@@ -137,7 +137,7 @@ impl Catalog {
         }
         self.indexes.set_holds(id, &item, false);
         edit(&mut item);
-        let lasts = item.lasts();
+        let lasts = item.should_retain();
         let has_new_claims = item.is_held() != was_held || !lasts;
         if scope == EditScope::Holds && has_new_claims {
             self.indexes.set_files(id, &item, was_held, false);
@@ -319,13 +319,13 @@ impl Catalog {
 }
 
 impl Indexes {
-    fn of(state: &Snapshot) -> Self {
+    fn from_snapshot(state: &Snapshot) -> Self {
         let mut indexes = Self::default();
         let mut key_uses = Vec::new();
         for (id, item) in &state.content.items {
             let user = KeyUser::item(id);
             for file in item.all_files() {
-                key_uses.extend(KeyUses::of_file(file, &user, item.is_held()));
+                key_uses.extend(KeyUses::entries_for_file(file, &user, item.is_held()));
                 indexes.set_purge_tags(id, file, true);
             }
             indexes.set_holds(id, item, true);
@@ -333,7 +333,7 @@ impl Indexes {
         for (id, lease) in &state.leases {
             let user = KeyUser::Lease(*id);
             for file in lease.files() {
-                key_uses.extend(KeyUses::of_file(file, &user, is_protected(lease)));
+                key_uses.extend(KeyUses::entries_for_file(file, &user, is_protected(lease)));
             }
         }
         indexes.keys.index = key_uses.into_iter().collect();

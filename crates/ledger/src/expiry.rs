@@ -8,8 +8,8 @@ use crate::state::{Hold, HoldEnd};
 
 /// A lease ends after this time without a renewal.
 pub const LEASE_TIME: Duration = Duration::from_mins(5);
-/// Sets the grace period before an expired hold is released: `min(hold duration / GRACE_SHARE, MAX_GRACE)`.
-const GRACE_SHARE: u64 = 100;
+/// Sets the grace period before an expired hold is released: `min(hold duration / GRACE_DIVISOR, MAX_GRACE)`.
+const GRACE_DIVISOR: u64 = 100;
 /// Maximum grace period before an expired hold is released.
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
@@ -27,9 +27,9 @@ impl ExpiryWatch {
     pub fn due(&mut self, ledger: &Ledger, time_ms: u64, running_time: Duration) -> Vec<Expiry> {
         let mut earlier = std::mem::take(&mut self.first_seen);
         let mut due = Vec::new();
-        for expiry in ledger.may_expire(time_ms) {
+        for expiry in ledger.expiry_candidates(time_ms) {
             let first_seen = earlier.remove(&expiry).unwrap_or(running_time);
-            if running_time.saturating_sub(first_seen) >= grace(&expiry) {
+            if running_time.saturating_sub(first_seen) >= grace_period(&expiry) {
                 due.push(expiry.clone());
             }
             self.first_seen.insert(expiry, first_seen);
@@ -38,10 +38,10 @@ impl ExpiryWatch {
     }
 }
 
-fn grace(expiry: &Expiry) -> Duration {
+fn grace_period(expiry: &Expiry) -> Duration {
     match expiry {
         Expiry::Hold(_, Hold { end: HoldEnd::At { length_ms, .. }, .. }) => {
-            Duration::from_millis(length_ms / GRACE_SHARE).min(MAX_GRACE)
+            Duration::from_millis(length_ms / GRACE_DIVISOR).min(MAX_GRACE)
         }
         Expiry::Hold(_, Hold { end: HoldEnd::Never, .. }) => Duration::MAX,
         Expiry::Lease(..) => LEASE_TIME,

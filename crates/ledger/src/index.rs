@@ -8,9 +8,9 @@ use crate::parallel;
 use crate::state::{File, Purge, stems_of};
 
 /// Number of chunks that are sorted in parallel when an index is built.
-const RUNS: usize = 8;
+const SORT_CHUNKS: usize = 8;
 /// Minimum number of pairs in a chunk that is sorted in parallel. A smaller chunk is not worth a thread.
-const MIN_RUN_LEN: usize = 8192;
+const MIN_SORT_CHUNK_LEN: usize = 8192;
 
 /// A sorted multimap, stored as a set of `(key, Some(value))` pairs. `(key, None)` serves only as the lower bound of range queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl<K: Ord + Send, V: Ord + Send> FromIterator<(K, V)> for PairIndex<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
         let mut pairs: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
         // The set then only merges the runs.
-        let run_len = (pairs.len() / RUNS + 1).max(MIN_RUN_LEN);
+        let run_len = (pairs.len() / SORT_CHUNKS + 1).max(MIN_SORT_CHUNK_LEN);
         parallel::map(pairs.chunks_mut(run_len).collect(), <[_]>::sort_unstable);
         Self(pairs.into_iter().collect())
     }
@@ -45,11 +45,11 @@ impl<K: Ord + Clone, V: Ord> PairIndex<K, V> {
 
     pub(crate) fn get<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
         let wanted = key.clone();
-        self.from(key).map_while(move |(other, value)| (*other == wanted).then_some(value))
+        self.iter_from(key).map_while(move |(other, value)| (*other == wanted).then_some(value))
     }
 
     /// Iterates in order over the pairs whose key is greater than or equal to `key`.
-    pub(crate) fn from<'a>(
+    pub(crate) fn iter_from<'a>(
         &'a self,
         key: &K,
     ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
@@ -66,11 +66,11 @@ impl<V: Ord> PairIndex<Text, V> {
         &'a self,
         prefix: &'a Text,
     ) -> impl Iterator<Item = (&'a Text, &'a V)> {
-        self.from(prefix).take_while(|(key, _)| key.starts_with(&**prefix))
+        self.iter_from(prefix).take_while(|(key, _)| key.starts_with(&**prefix))
     }
 
     /// Returns the values whose cache key prefix may match `purge`. Returns nothing for a purge by tag.
-    pub(crate) fn near<'a>(&'a self, purge: &'a Purge) -> impl Iterator<Item = &'a V> {
+    pub(crate) fn purge_candidates<'a>(&'a self, purge: &'a Purge) -> impl Iterator<Item = &'a V> {
         let (key, prefix) = match purge {
             Purge::Key(key) => (Some(key), None),
             Purge::Prefix(prefix) => (Some(prefix), Some(prefix)),
@@ -125,7 +125,7 @@ pub(crate) struct KeyUses {
 
 impl KeyUses {
     /// Returns the index entries for a file, one for each of its cache keys.
-    pub(crate) fn of_file<'a>(
+    pub(crate) fn entries_for_file<'a>(
         file: &'a File,
         user: &'a KeyUser,
         is_protected: bool,
@@ -144,7 +144,7 @@ impl KeyUses {
         is_protected: bool,
         is_present: bool,
     ) {
-        for (key, key_use) in Self::of_file(file, user, is_protected) {
+        for (key, key_use) in Self::entries_for_file(file, user, is_protected) {
             if !self.earlier_claims.contains_key(&key) {
                 self.earlier_claims.insert(key.clone(), self.claim(&key));
             }
@@ -174,7 +174,7 @@ impl KeyUses {
     /// Iterates over the cache keys that are protected from eviction, each with its reserved bytes.
     pub(crate) fn claims(&self) -> impl Iterator<Item = (&Text, u64)> {
         let mut previous_key = None;
-        let uses = self.index.from(&Text::default());
+        let uses = self.index.iter_from(&Text::default());
         let first_uses = uses.filter(move |(key, _)| previous_key.replace(*key) != Some(*key));
         first_uses.filter_map(|(key, first)| Some((key, first.claim.0?)))
     }

@@ -48,10 +48,10 @@ impl Ledger {
                 let advice = "wait until other commands have ended";
                 Err(LedgerError::Limit { what: "leases", limit: MAX_LEASES, advice })
             }
-            Action::BeginLease(_, files) => self.catalog.check_room(key_count(files)),
+            Action::BeginLease(_, files) => self.catalog.check_key_capacity(key_count(files)),
             Action::RenewLease(lease, _, files) => {
                 self.catalog.lease(*lease)?;
-                self.catalog.check_room(key_count(files))
+                self.catalog.check_key_capacity(key_count(files))
             }
             Action::Commit(lease, command) => commands::check(&self.catalog, command, *lease),
             Action::Branch(id) if *id == self.id() || self.position().knows(*id) => {
@@ -268,7 +268,7 @@ impl Ledger {
 
     /// Returns the reason why a `prune` that started at `as_of` must not remove the version `id`, if any.
     pub fn prune_obstacle(&self, id: &ItemId, as_of: &Position) -> Option<PruneObstacle> {
-        commands::obstacle(&self.catalog, id, as_of)
+        commands::find_obstacle(&self.catalog, id, as_of)
     }
 
     /// Returns a recency sort key for each version of `repository`. The first part is when the version was added, or when a tag last moved
@@ -293,7 +293,7 @@ impl Ledger {
 
     /// Whether a purge may change the ledger.
     pub fn is_touched_by(&self, purge: &Purge) -> bool {
-        commands::is_touched(&self.catalog, purge)
+        commands::may_affect_ledger(&self.catalog, purge)
     }
 
     /// Returns the sorted IDs of the items that would lose at least one file to `purges`.
@@ -352,8 +352,8 @@ impl Ledger {
     }
 
     /// Returns the candidates for expiry: all leases, and the holds that expire at or before `time_ms`.
-    pub(crate) fn may_expire(&self, time_ms: u64) -> impl Iterator<Item = Expiry> {
-        let ends = self.catalog.indexes().items_by_hold_end.from(&0);
+    pub(crate) fn expiry_candidates(&self, time_ms: u64) -> impl Iterator<Item = Expiry> {
+        let ends = self.catalog.indexes().items_by_hold_end.iter_from(&0);
         let holds = ends.take_while(move |(end_ms, _)| **end_ms <= time_ms).flat_map(|(end_ms, id)| {
             let holds = self.item(id).into_iter().flat_map(Item::holds);
             let ending = holds.filter(move |hold| matches!(hold.end, HoldEnd::At { time_ms, .. } if time_ms == *end_ms));

@@ -17,7 +17,7 @@ pub(super) fn check(
         files().try_for_each(|file| lease.check(file))?;
     }
     let leased_keys = lease.map_or(0, |lease| lease.files().flat_map(File::keys).count());
-    catalog.check_room(files().flat_map(File::keys).count().saturating_sub(leased_keys))
+    catalog.check_key_capacity(files().flat_map(File::keys).count().saturating_sub(leased_keys))
 }
 
 pub(super) fn add(
@@ -68,7 +68,7 @@ fn add_to_item(
         predecessors.extend(addition.takes_over);
         files.extend(addition.files);
         records.extend(addition.records);
-        holds.extend(addition.hold.map(|hold| beginning_at(hold, time_ms)));
+        holds.extend(addition.hold.map(|hold| start_hold(hold, time_ms)));
     }
     if files.is_empty() && catalog.item(id).is_none() {
         return;
@@ -92,7 +92,7 @@ fn add_to_item(
     });
 }
 
-fn beginning_at(NewHold { owner, name, typed_names, length_ms }: NewHold, time_ms: u64) -> Hold {
+fn start_hold(NewHold { owner, name, typed_names, length_ms }: NewHold, time_ms: u64) -> Hold {
     let end = |length_ms| HoldEnd::At { time_ms: time_ms.saturating_add(length_ms), length_ms };
     Hold { owner, name, typed_names, end: length_ms.map_or(HoldEnd::Never, end) }
 }

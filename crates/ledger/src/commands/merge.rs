@@ -10,10 +10,10 @@ use crate::names::{MirrorId, RepositoryId};
 use crate::state::{Address, Content, Discard, Facts, Item, MergeSides, Position, TagHistory};
 
 /// Maximum change number accepted from a ledger being merged. Real ledgers never reach it, and it leaves room to count on without overflow.
-const MAX_NUMBER: u64 = 1 << 62;
+const MAX_CHANGE_NUMBER: u64 = 1 << 62;
 
 pub(super) fn check(catalog: &Catalog, theirs: &Content) -> Result<(), LedgerError> {
-    if theirs.position.highest_number() > MAX_NUMBER {
+    if theirs.position.highest_number() > MAX_CHANGE_NUMBER {
         return Err(LedgerError::DamagedCopy);
     }
     let ours = &catalog.state.content;

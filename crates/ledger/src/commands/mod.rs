@@ -7,8 +7,8 @@ mod remove;
 mod report;
 
 pub use prune::PruneObstacle;
-pub(crate) use prune::obstacle;
-pub(crate) use purge::{is_touched, purged_items};
+pub(crate) use prune::find_obstacle;
+pub(crate) use purge::{may_affect_ledger, purged_items};
 pub(crate) use report::PendingReport;
 
 use crate::catalog::Catalog;

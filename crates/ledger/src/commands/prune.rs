@@ -17,13 +17,17 @@ pub enum PruneObstacle {
 }
 
 pub(super) fn check(catalog: &Catalog, removal: &Removal) -> Result<(), LedgerError> {
-    match removal.items.iter().find(|id| obstacle(catalog, id, &removal.as_of).is_some()) {
+    match removal.items.iter().find(|id| find_obstacle(catalog, id, &removal.as_of).is_some()) {
         Some(id) => Err(LedgerError::Overtaken(id.to_string().into())),
         None => Ok(()),
     }
 }
 
-pub(crate) fn obstacle(catalog: &Catalog, id: &ItemId, as_of: &Position) -> Option<PruneObstacle> {
+pub(crate) fn find_obstacle(
+    catalog: &Catalog,
+    id: &ItemId,
+    as_of: &Position,
+) -> Option<PruneObstacle> {
     let item = catalog.item(id)?;
     let is_leased = |file: &File| {
         file.role == FileRole::Distinct

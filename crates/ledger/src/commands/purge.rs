@@ -10,9 +10,9 @@ use crate::state::{ChangeId, Discard, File, Purge, Revocation, stems_of};
 const MAX_REVOCATIONS: usize = 4096;
 
 /// Whether `purge` may affect any item, lease or tag in the ledger.
-pub(crate) fn is_touched(catalog: &Catalog, purge: &Purge) -> bool {
-    users(catalog, purge).next().is_some()
-        || catalog.indexes().tags_by_key.near(purge).next().is_some()
+pub(crate) fn may_affect_ledger(catalog: &Catalog, purge: &Purge) -> bool {
+    affected_key_users(catalog, purge).next().is_some()
+        || catalog.indexes().tags_by_key.purge_candidates(purge).next().is_some()
 }
 
 /// Returns the items that would lose at least one file to `purges`.
@@ -22,7 +22,7 @@ pub(crate) fn purged_items(
 ) -> impl Iterator<Item = ItemId> {
     let mut by_user = BTreeMap::new();
     for purge in purges {
-        assign(catalog, &purge, &mut by_user);
+        assign_to_key_users(catalog, &purge, &mut by_user);
     }
     by_user.into_iter().filter_map(move |(user, purges)| {
         let KeyUser::Item(id) = user else { return None };
@@ -32,8 +32,12 @@ pub(crate) fn purged_items(
 }
 
 /// Adds `purge` to the `by_user` entry of each item and lease that it may affect.
-fn assign(catalog: &Catalog, purge: &Purge, by_user: &mut BTreeMap<KeyUser, PurgeSet>) {
-    for user in users(catalog, purge).collect::<BTreeSet<_>>() {
+fn assign_to_key_users(
+    catalog: &Catalog,
+    purge: &Purge,
+    by_user: &mut BTreeMap<KeyUser, PurgeSet>,
+) {
+    for user in affected_key_users(catalog, purge).collect::<BTreeSet<_>>() {
         by_user.entry(user).or_default().insert(purge);
     }
 }
@@ -42,8 +46,8 @@ pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purg
     let mut by_user = BTreeMap::<KeyUser, PurgeSet>::new();
     let mut tags = BTreeSet::new();
     for purge in purges {
-        assign(catalog, &purge, &mut by_user);
-        tags.extend(catalog.indexes().tags_by_key.near(&purge).cloned());
+        assign_to_key_users(catalog, &purge, &mut by_user);
+        tags.extend(catalog.indexes().tags_by_key.purge_candidates(&purge).cloned());
         if let Purge::Tag(tag) = &purge {
             catalog.state.leases.values_mut().for_each(|lease| lease.note_purged_tag(tag));
         }
@@ -86,7 +90,8 @@ pub(super) fn retag(
 pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, change: ChangeId) {
     catalog.effects.discards.extend(revocations.iter().cloned().map(Discard::Login));
     // A cache that has missed this change drops all other responses anyway.
-    revocations.retain(|revocation| is_touched(catalog, &Purge::Prefix(revocation.prefix.clone())));
+    revocations
+        .retain(|revocation| may_affect_ledger(catalog, &Purge::Prefix(revocation.prefix.clone())));
     let known = &mut catalog.state.content.revocations;
     known.remove(|earlier| revocations.contains(earlier));
     known.add(revocations, change);
@@ -95,14 +100,17 @@ pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, ch
 
 /// Returns the items and leases that may contain a file matched by `purge`. A purge by tag returns all leases, because the tags of leased
 /// files may not be known yet.
-fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = KeyUser> + 'a {
+fn affected_key_users<'a>(
+    catalog: &'a Catalog,
+    purge: &'a Purge,
+) -> impl Iterator<Item = KeyUser> + 'a {
     let indexes = catalog.indexes();
     let tag = if let Purge::Tag(tag) = purge { Some(tag) } else { None };
     let tagged = tag.into_iter().flat_map(|tag| {
         let leases = catalog.state.leases.keys().copied().map(KeyUser::Lease);
         indexes.items_by_purge_tag.get(tag).map(KeyUser::item).chain(leases)
     });
-    indexes.keys.index.near(purge).map(|key_use| key_use.user.clone()).chain(tagged)
+    indexes.keys.index.purge_candidates(purge).map(|key_use| key_use.user.clone()).chain(tagged)
 }
 
 /// A set of purges to match files against. Single-key purges are indexed, because there may be one for each of an item's files.

@@ -55,7 +55,7 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
             .is_none_or(|history| history.is_known_to(&removal.as_of))
     });
     // A pruned version has only the tags of signatures, which one that stays may share.
-    let tagged = items.iter().filter(|id| !removal.is_pruning && takes_its_tags_along(catalog, id));
+    let tagged = items.iter().filter(|id| !removal.is_pruning && should_remove_tags(catalog, id));
     tags.extend(tagged.flat_map(|id| catalog.tags_at(id)).cloned());
     let mut keys = BTreeSet::new();
     for tag in &tags {
@@ -81,15 +81,15 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
 
 /// Whether removing the version `id` also removes the tags that point to it. False for packages, whose tags follow the highest version.
 /// Also false for a version that was only partially fetched and is not kept.
-fn takes_its_tags_along(catalog: &Catalog, id: &ItemId) -> bool {
+fn should_remove_tags(catalog: &Catalog, id: &ItemId) -> bool {
     id.repository().and_then(|repository| repository.mirror.preset()).is_some_and(Preset::has_blobs)
-        && !catalog.item(id).is_some_and(Item::is_sample)
+        && !catalog.item(id).is_some_and(Item::is_partial_and_unheld)
 }
 
 pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) {
     for id in items {
         let is_unused = |item: &Item| !item.is_held() && !item.has_file_unknown_to(as_of);
-        if catalog.item(id).is_some_and(is_unused) && !carries_own_name(catalog, id) {
+        if catalog.item(id).is_some_and(is_unused) && !is_required_own_version(catalog, id) {
             catalog.edit_item(id, EditScope::All, |item| *item = Item::default());
         }
     }
@@ -97,7 +97,7 @@ pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) 
 
 /// Whether the version `id` was imported from a local folder, and is either tagged or the model's only such version. Such a version must
 /// stay in the ledger. Otherwise its tag would revert to an older version, or the model would be requested upstream again.
-fn carries_own_name(catalog: &Catalog, id: &ItemId) -> bool {
+fn is_required_own_version(catalog: &Catalog, id: &ItemId) -> bool {
     let Some(repository) = id.repository() else { return false };
     let is_only_one = catalog.indexes().own_versions.get(repository).all(|other| other == id);
     catalog.item(id).is_some_and(Item::is_own)

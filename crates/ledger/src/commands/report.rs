@@ -22,7 +22,7 @@ impl PendingReport {
     pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &Stamp) -> Option<Self> {
         stamp.note.as_ref()?;
         let action = match command {
-            Command::Add { additions, .. } => return Self::of_additions(catalog, additions),
+            Command::Add { additions, .. } => return Self::from_additions(catalog, additions),
             Command::Release(_) => HistoryAction::Released,
             Command::Expire(_) => HistoryAction::Expired,
             Command::Remove(removal) if removal.is_pruning => HistoryAction::Pruned,
@@ -37,12 +37,12 @@ impl PendingReport {
     pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: Stamp, change: ChangeId) {
         let Stamp { time_ms, token, client, note, .. } = stamp;
         let Note { target, items } = note.map(|note| *note).unwrap_or_default();
-        self.spell_added(catalog);
+        self.restore_name_case(catalog);
         for item in items {
             self.item(item.name).tags.extend(item.tags);
         }
-        self.add_reduced(catalog);
-        let moves = self.moves(catalog);
+        self.add_reduced_items(catalog);
+        let moves = self.tag_moves(catalog);
         let items: Vec<_> = self.items.into_values().collect();
         for (action, target, items) in
             [(self.action, target, items), (HistoryAction::Moved, None, moves)]
@@ -70,7 +70,7 @@ impl PendingReport {
         Self { action, items: BTreeMap::new(), earlier_versions: BTreeMap::new() }
     }
 
-    fn of_additions(catalog: &Catalog, additions: &[Addition]) -> Option<Self> {
+    fn from_additions(catalog: &Catalog, additions: &[Addition]) -> Option<Self> {
         let mut records = additions.iter().flat_map(|addition| &addition.records);
         let mut report = if records.any(Record::is_imported) {
             Self::new(HistoryAction::Imported)
@@ -105,7 +105,7 @@ impl PendingReport {
         self.items.entry(key).or_insert_with(|| HistoryItem { name, ..HistoryItem::default() })
     }
 
-    fn spell_added(&mut self, catalog: &Catalog) {
+    fn restore_name_case(&mut self, catalog: &Catalog) {
         for id in &catalog.effects.edited {
             if let Some(item) = self.items.get_mut(&key_of(&id.to_string())) {
                 item.name = catalog.spelled_name(id);
@@ -113,7 +113,7 @@ impl PendingReport {
         }
     }
 
-    fn add_reduced(&mut self, catalog: &Catalog) {
+    fn add_reduced_items(&mut self, catalog: &Catalog) {
         // A removal also takes the path of a tag from the versions that stay.
         let is_removal = matches!(self.action, HistoryAction::Removed | HistoryAction::Pruned);
         for (id, reduced) in &catalog.effects.reduced {
@@ -123,7 +123,7 @@ impl PendingReport {
         }
     }
 
-    fn moves(&self, catalog: &Catalog) -> Vec<HistoryItem> {
+    fn tag_moves(&self, catalog: &Catalog) -> Vec<HistoryItem> {
         let moves = self.earlier_versions.iter().filter_map(|(tag, earlier)| {
             let version = version_of(catalog, tag).filter(|version| version != earlier)?;
             Some(HistoryItem {

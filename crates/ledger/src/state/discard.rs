@@ -7,7 +7,7 @@ use super::file::File;
 use crate::names::Text;
 
 /// The marker appended to the cache key of a file that a package index links to with a signed URL.
-const SIGNED_LINK: &str = "#link-";
+const SIGNED_LINK_MARKER: &str = "#link-";
 
 /// Responses that the caches must remove.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,7 +71,9 @@ impl Purge {
     pub(crate) fn covers(&self, file: &File) -> bool {
         match self {
             // The same stem without a signature is another file.
-            Self::Prefix(prefix) if prefix.ends_with(SIGNED_LINK) && !file.url.contains('?') => {
+            Self::Prefix(prefix)
+                if prefix.ends_with(SIGNED_LINK_MARKER) && !file.url.contains('?') =>
+            {
                 false
             }
             Self::Tag(tag) => file.purge_tags.contains(tag),

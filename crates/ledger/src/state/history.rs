@@ -17,13 +17,13 @@ const MAX_BYTES: usize = 4 << 20;
 /// Maximum total size in bytes of the items in one history entry. Further items are only counted.
 const MAX_ITEMS_BYTES: usize = 1 << 20;
 /// The fixed overhead in bytes charged for each history entry, in addition to its strings. This also bounds the number of entries.
-const ENTRY_BYTES: usize = 256;
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 /// The fixed overhead in bytes charged for each item in a history entry.
-const ITEM_BYTES: usize = 32;
+const ITEM_OVERHEAD_BYTES: usize = 32;
 /// The fixed overhead in bytes charged for each string in a history entry.
-const TEXT_BYTES: usize = 12;
+const TEXT_OVERHEAD_BYTES: usize = 12;
 /// Entries with more items than this are queued separately from smaller entries, so that they do not push those out of the history.
-const FEW_ITEMS: usize = 32;
+const MAX_SMALL_ENTRY_ITEMS: usize = 32;
 
 /// A size-limited audit log of recent ledger changes, for operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ impl History {
     /// The history's entries, the oldest first.
     pub fn entries(&self) -> Vec<HistoryEntry> {
         let mut entries: Vec<_> = self.unsorted().cloned().collect();
-        entries.sort_by_key(HistoryEntry::order);
+        entries.sort_by_key(HistoryEntry::sort_key);
         entries
     }
 
@@ -130,9 +130,9 @@ impl History {
         self.dropped_until_ms
     }
 
-    /// The history's size in units of `ENTRY_BYTES`, which is roughly the size of one stored cache key.
+    /// The history's size in units of `ENTRY_OVERHEAD_BYTES`, which is roughly the size of one stored cache key.
     pub(crate) fn size(&self) -> usize {
-        self.bytes() / ENTRY_BYTES
+        self.bytes() / ENTRY_OVERHEAD_BYTES
     }
 
     /// Appends an entry and trims the history to its size limit. The cost depends on the number of queues, not on the number of entries.
@@ -178,7 +178,7 @@ impl History {
 
     fn trim(&mut self) {
         while self.bytes() > MAX_BYTES {
-            let Some(lane) = self.lanes.values_mut().max_by_key(|lane| lane.excess()) else {
+            let Some(lane) = self.lanes.values_mut().max_by_key(|lane| lane.trim_priority()) else {
                 return;
             };
             if let Some((dropped, bytes)) = lane.entries.pop_front() {
@@ -196,14 +196,14 @@ impl HistoryEntry {
         self.change.number
     }
 
-    fn order(&self) -> (u64, ChangeId, HistoryAction) {
+    fn sort_key(&self) -> (u64, ChangeId, HistoryAction) {
         (self.order_ms, self.change, self.action)
     }
 
     fn lane(&self) -> LaneId {
         let breadth = match self.items.len() {
             0 => Breadth::Nothing,
-            1..=FEW_ITEMS => Breadth::Few,
+            1..=MAX_SMALL_ENTRY_ITEMS => Breadth::Few,
             _ => Breadth::Many,
         };
         (self.action, self.token.clone(), breadth)
@@ -212,7 +212,9 @@ impl HistoryEntry {
     fn bytes(&self) -> usize {
         let target = self.target.as_ref().map(HistoryTarget::text);
         let texts = self.token.iter().chain(&self.client).chain(target);
-        ENTRY_BYTES + bytes_of(texts) + self.items.iter().map(HistoryItem::bytes).sum::<usize>()
+        ENTRY_OVERHEAD_BYTES
+            + bytes_of(texts)
+            + self.items.iter().map(HistoryItem::bytes).sum::<usize>()
     }
 }
 
@@ -227,7 +229,7 @@ impl HistoryTarget {
 
 impl HistoryItem {
     fn bytes(&self) -> usize {
-        ITEM_BYTES + bytes_of(self.tags.iter().chain(&self.from).chain([&self.name]))
+        ITEM_OVERHEAD_BYTES + bytes_of(self.tags.iter().chain(&self.from).chain([&self.name]))
     }
 }
 
@@ -279,7 +281,7 @@ struct Lane {
 impl Lane {
     /// Ranks this queue for trimming. The queue with the highest value loses entries first. The newest entry's size is excluded, so that a
     /// large entry does not evict itself.
-    fn excess(&self) -> Option<(usize, Reverse<(u64, ChangeId)>)> {
+    fn trim_priority(&self) -> Option<(usize, Reverse<(u64, ChangeId)>)> {
         let (newest, bytes) = self.entries.back()?;
         Some((self.bytes - bytes, Reverse((newest.order_ms, newest.change))))
     }
@@ -294,7 +296,7 @@ struct StoredHistory {
 impl From<StoredHistory> for History {
     fn from(StoredHistory { mut entries, dropped_until_ms }: StoredHistory) -> Self {
         let mut history = Self { lanes: BTreeMap::new(), dropped_until_ms };
-        entries.sort_by_key(HistoryEntry::order);
+        entries.sort_by_key(HistoryEntry::sort_key);
         for entry in entries {
             history.push(entry);
         }
@@ -310,5 +312,5 @@ impl From<History> for StoredHistory {
 }
 
 fn bytes_of<'a>(texts: impl Iterator<Item = &'a Text>) -> usize {
-    texts.map(|text| TEXT_BYTES + text.len()).sum()
+    texts.map(|text| TEXT_OVERHEAD_BYTES + text.len()).sum()
 }

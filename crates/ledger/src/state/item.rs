@@ -144,7 +144,7 @@ impl Item {
 
     /// Whether the item should stay in the ledger. A model imported from a folder stays even without files, so that its name is never
     /// requested upstream.
-    pub(crate) fn lasts(&self) -> bool {
+    pub(crate) fn should_retain(&self) -> bool {
         let is_wanted = self.is_held() || self.reason() != RecordReason::Kept;
         self.is_own() || is_wanted && !self.files.is_empty()
     }
@@ -155,7 +155,7 @@ impl Item {
     }
 
     /// Whether `warm` fetched only a selection of the item's files, and no hold protects them from eviction.
-    pub(crate) fn is_sample(&self) -> bool {
+    pub(crate) fn is_partial_and_unheld(&self) -> bool {
         !self.is_held() && self.reason() == RecordReason::Chosen
     }
 

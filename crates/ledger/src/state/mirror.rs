@@ -47,7 +47,7 @@ impl Address {
     }
 
     /// Returns the new value of `former_paths` for when the route moves to `path`.
-    fn paths_before(&self, path: &Text) -> Vec<Text> {
+    fn former_paths_after_move(&self, path: &Text) -> Vec<Text> {
         let paths = [&self.ends.path].into_iter().chain(&self.former_paths);
         let others =
             paths.filter(|former| *former != path && Some(*former) != self.key_path.as_ref());
@@ -94,7 +94,7 @@ pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<Ro
                 root: root.cloned().unwrap_or(new_root),
                 path: predecessor.and_then(|address| address.key_path.clone()).unwrap_or(new_path),
                 former_paths: predecessor
-                    .map(|address| address.paths_before(&route.path))
+                    .map(|address| address.former_paths_after_move(&route.path))
                     .unwrap_or_default(),
             }
         };
