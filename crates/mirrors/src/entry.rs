@@ -17,9 +17,10 @@ pub(crate) const MAX_PAGE_FIELDS_BYTES: usize = 2 << 10;
 pub(crate) const MAX_FILE_ENTRY_BYTES: usize = 16 << 10;
 
 /// JSON fields that are specific to the authenticated user. They are removed before an artifact's metadata is recorded.
-const OF_LOGIN: [&str; 5] = ["_auth", "_authToken", "accessToken", "isLikedByUser", "token"];
+const USER_SPECIFIC_FIELDS: [&str; 5] =
+    ["_auth", "_authToken", "accessToken", "isLikedByUser", "token"];
 /// Suffixes of query parameter names that indicate a secret. A query with such a parameter is stripped from recorded URLs.
-const SECRET_WORDS: [&str; 11] = [
+const SECRET_PARAM_SUFFIXES: [&str; 11] = [
     "auth",
     "authorization",
     "credential",
@@ -43,8 +44,8 @@ pub struct ServiceEntry(Arc<str>);
 impl ServiceEntry {
     /// Builds an entry to store in an artifact record. Removes the user's secrets, and drops the largest fields if the entry would exceed
     /// `max_bytes`.
-    pub(crate) fn carried(mut fields: JsonFields, max_bytes: usize) -> Self {
-        fields.retain(|name, _| !OF_LOGIN.contains(&name.as_str()));
+    pub(crate) fn for_record(mut fields: JsonFields, max_bytes: usize) -> Self {
+        fields.retain(|name, _| !USER_SPECIFIC_FIELDS.contains(&name.as_str()));
         // The URL of a dependency is the publisher's, and an installation needs all of it.
         for (_, value) in fields.iter_mut().filter(|(name, _)| !name.ends_with("ependencies")) {
             remove_secrets(value);
@@ -111,7 +112,7 @@ fn remove_secrets(value: &mut Value) {
 
 fn is_secret(parameter: &str) -> bool {
     let parameter = parameter.to_ascii_lowercase();
-    SECRET_WORDS.iter().any(|word| parameter.trim_end_matches('_').ends_with(word))
+    SECRET_PARAM_SUFFIXES.iter().any(|word| parameter.trim_end_matches('_').ends_with(word))
 }
 
 impl FromIterator<(String, Value)> for ServiceEntry {
@@ -146,7 +147,7 @@ impl JsonText {
         Ok(())
     }
 
-    fn scalar<E: Error>(&mut self, value: impl Serialize) -> Result<(), E> {
+    fn push_scalar<E: Error>(&mut self, value: impl Serialize) -> Result<(), E> {
         self.push(&serde_json::to_string(&value).map_err(E::custom)?)
     }
 
@@ -178,23 +179,23 @@ impl<'de> Visitor<'de> for &mut JsonText {
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
-        self.scalar(value)
+        self.push_scalar(value)
     }
 
     fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
-        self.scalar(value)
+        self.push_scalar(value)
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
-        self.scalar(value)
+        self.push_scalar(value)
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
-        self.scalar(value)
+        self.push_scalar(value)
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
-        self.scalar(value)
+        self.push_scalar(value)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {

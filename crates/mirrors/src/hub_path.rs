@@ -1,11 +1,11 @@
 //! The paths of the Hugging Face hub, for its preset, Xet and Git LFS.
 
 /// The response header that reports which commit a file belongs to.
-pub(crate) const COMMIT: &str = "x-repo-commit";
+pub(crate) const COMMIT_HEADER: &str = "x-repo-commit";
 /// The query prefix that pins a download to the commit reported by the preceding `HEAD` response.
-pub(crate) const BOUND: &str = "?commit=";
+pub(crate) const COMMIT_QUERY: &str = "?commit=";
 /// The path prefixes of all repository kinds except models, which have no prefix.
-const KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
+const KIND_PREFIXES: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 
 /// Whether `text` is a valid owner or repository name. Percent-encoding is rejected, because it could disguise an API endpoint.
 pub(crate) fn is_name(text: &str) -> bool {
@@ -15,17 +15,18 @@ pub(crate) fn is_name(text: &str) -> bool {
 
 /// Parses `api/KIND/...` into `(owner is optional, remaining segments)`. The owner is optional for models and datasets, because old ones
 /// have none.
-pub(crate) fn in_api(path: &str) -> Option<(bool, Vec<&str>)> {
+pub(crate) fn parse_api_path(path: &str) -> Option<(bool, Vec<&str>)> {
     let rest = path.strip_prefix("api/")?;
-    let kind = ["models/"].into_iter().chain(KINDS).find(|kind| rest.starts_with(kind))?;
+    let kind = ["models/"].into_iter().chain(KIND_PREFIXES).find(|kind| rest.starts_with(kind))?;
     Some((matches!(kind, "models/" | "datasets/"), rest[kind.len()..].split('/').collect()))
 }
 
 /// Splits `path` into `(kind prefix, rest starting at the repository name, is an API path)`. The kind prefix is, for example, `datasets/`,
 /// and is empty for models.
-pub(crate) fn below_kind(path: &str) -> Option<(&'static str, &str, bool)> {
-    let of_kind =
-        |path| KINDS.into_iter().find_map(|kind| Some((kind, str::strip_prefix(path, kind)?)));
+pub(crate) fn split_kind(path: &str) -> Option<(&'static str, &str, bool)> {
+    let of_kind = |path| {
+        KIND_PREFIXES.into_iter().find_map(|kind| Some((kind, str::strip_prefix(path, kind)?)))
+    };
     let Some(rest) = path.strip_prefix("api/") else {
         let (kind, rest) = of_kind(path).unwrap_or(("", path));
         return Some((kind, rest, false));
@@ -36,7 +37,7 @@ pub(crate) fn below_kind(path: &str) -> Option<(&'static str, &str, bool)> {
 
 /// Extracts the revision from a download path, `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
 pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
-    let repository = KINDS.iter().find_map(|kind| path.strip_prefix(kind));
+    let repository = KIND_PREFIXES.iter().find_map(|kind| path.strip_prefix(kind));
     match repository.unwrap_or(path).split('/').collect::<Vec<_>>()[..] {
         [.., ""] => None,
         [first, ..] if !is_name(first) || first.eq_ignore_ascii_case("api") => None,
@@ -47,7 +48,7 @@ pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
 
 /// Whether `path` is a valid repository name of the form `[datasets/][OWNER/]NAME`.
 pub(crate) fn is_repository(path: &str) -> bool {
-    let name = KINDS.iter().find_map(|kind| path.strip_prefix(kind)).unwrap_or(path);
+    let name = KIND_PREFIXES.iter().find_map(|kind| path.strip_prefix(kind)).unwrap_or(path);
     let is_part = |part: &str| is_name(part) && !part.starts_with(['.', '-']);
     match name.split_once('/') {
         Some((owner, name)) => {
@@ -59,6 +60,6 @@ pub(crate) fn is_repository(path: &str) -> bool {
 
 /// Pins a file's `path` to `commit` by appending `?commit=COMMIT`. The branch name stays in the path, because the file may be cached only
 /// under that path.
-pub(crate) fn bound(path: &str, commit: Option<&str>) -> String {
-    commit.map_or_else(|| path.to_owned(), |commit| format!("{path}{BOUND}{commit}"))
+pub(crate) fn pin_to_commit(path: &str, commit: Option<&str>) -> String {
+    commit.map_or_else(|| path.to_owned(), |commit| format!("{path}{COMMIT_QUERY}{commit}"))
 }

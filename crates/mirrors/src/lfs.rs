@@ -8,7 +8,7 @@ use crate::preset::is_hex;
 
 /// The media type of the batch API.
 pub const LFS_JSON: &str = "application/vnd.git-lfs+json";
-const OBJECTS: &str = "/info/lfs/objects/";
+const OBJECTS_PATH: &str = "/info/lfs/objects/";
 
 /// A Git `POST` request that is potentially read-only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl<'a> GitPost<'a> {
         if let Some(repository) = path.strip_suffix("/git-upload-pack") {
             return is_repository(repository).then_some(Self::UploadPack);
         }
-        let repository = path.strip_suffix("batch")?.strip_suffix(OBJECTS)?;
+        let repository = path.strip_suffix("batch")?.strip_suffix(OBJECTS_PATH)?;
         let repository = repository.strip_suffix(".git").unwrap_or(repository);
         is_repository(repository).then_some(Self::Batch(repository))
     }
@@ -81,7 +81,7 @@ struct ObjectError {
 impl LfsObject {
     /// Parses the node's LFS download path, `REPOSITORY/info/lfs/objects/OID/SIZE`, into the repository and the object.
     pub fn of(path: &str) -> Option<(&str, Self)> {
-        let (repository, rest) = path.split_once(OBJECTS)?;
+        let (repository, rest) = path.split_once(OBJECTS_PATH)?;
         let (oid, size) = rest.split_once('/')?;
         let object = Self { oid: oid.to_owned(), size: size.parse().ok()? };
         // One spelling, which lies below the rights and the purges of the repository.
@@ -106,7 +106,7 @@ impl LfsBatch {
 
     /// The path of the repository's LFS batch endpoint, relative to the mirror.
     pub fn path(repository: &str) -> String {
-        format!("{repository}.git{OBJECTS}batch")
+        format!("{repository}.git{OBJECTS_PATH}batch")
     }
 
     /// Serializes the request for the upstream service. The body offers only the `basic` transfer, not Xet, and contains nothing that could
@@ -139,7 +139,7 @@ impl LfsBatch {
             if let Some(error) = granted.and_then(|object| object.error.as_ref()) {
                 return json!({ "oid": oid, "size": size, "error": error }).to_string();
             }
-            let path = format!("{OBJECTS}{oid}/{size}");
+            let path = format!("{OBJECTS_PATH}{oid}/{size}");
             // The link of another node needs only the login, which this one sends too.
             let is_of_service = |action: &&Action| !action.href.ends_with(&path);
             let download = match granted.and_then(|object| object.download()).filter(is_of_service)

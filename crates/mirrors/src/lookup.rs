@@ -5,10 +5,10 @@ use crate::resource::Resource;
 
 /// Maximum size in bytes of a document or line that a search buffers for parsing. Longer input is skipped.
 const MAX_RECORD_BYTES: usize = 4 << 20;
-/// The number of bytes that [`around`] retains on each side of a match.
+/// The number of bytes that [`search_around`] retains on each side of a match.
 const CONTEXT_BYTES: usize = 8 * 1024;
 const MAX_ATTEMPTS: usize = 8;
-/// Maximum number of decompressed bytes that [`in_beginning`] searches at the start of an index.
+/// Maximum number of decompressed bytes that [`search_beginning`] searches at the start of an index.
 const MAX_BEGINNING_BYTES: usize = 16 << 20;
 
 /// An index document to fetch and search for a file's URL or digest.
@@ -42,21 +42,21 @@ pub trait Search: Send {
 }
 
 /// Creates a search that buffers the whole document, then calls `parse` with the document and the result of earlier lookups.
-pub(crate) fn in_document(
+pub(crate) fn search_document(
     parse: impl FnOnce(&[u8], &Entry) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
     Box::new(InDocument { parse, bytes: Record::default() })
 }
 
 /// Creates a search that calls `parse` on each line, until `parse` returns an entry.
-pub(crate) fn in_lines(
+pub(crate) fn search_lines(
     parse: impl FnMut(&[u8]) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
     Box::new(InLines { parse, line: Record::default(), found: None })
 }
 
 /// Creates a search that calls `parse` on the bytes around each of the first few occurrences of `text`, until `parse` returns an entry.
-pub(crate) fn around(
+pub(crate) fn search_around(
     text: String,
     parse: impl Fn(&[u8], usize) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
@@ -65,7 +65,7 @@ pub(crate) fn around(
 
 /// Limits `search` to the start of a possibly gzipped file. This avoids decompressing a distribution's whole package list for every
 /// package.
-pub(crate) fn in_beginning(is_gzip: bool, search: Box<dyn Search>) -> Box<dyn Search> {
+pub(crate) fn search_beginning(is_gzip: bool, search: Box<dyn Search>) -> Box<dyn Search> {
     let filter = Some(DocumentFilter::new(is_gzip, None));
     Box::new(InBeginning { filter, search, left: MAX_BEGINNING_BYTES })
 }
@@ -193,7 +193,7 @@ struct InBeginning {
 }
 
 impl InBeginning {
-    fn pass(&mut self, decoded: &[u8]) {
+    fn feed_decoded(&mut self, decoded: &[u8]) {
         let decoded = &decoded[..decoded.len().min(self.left)];
         self.left -= decoded.len();
         self.search.feed(decoded);
@@ -205,7 +205,7 @@ impl Search for InBeginning {
         while let Some(filter) = self.filter.as_mut().filter(|_| !bytes.is_empty()) {
             let mut decoded = Vec::new();
             let taken = filter.step(bytes, &mut decoded);
-            self.pass(&decoded);
+            self.feed_decoded(&decoded);
             match taken {
                 Ok(taken) if self.left > 0 => bytes = &bytes[taken..],
                 _ => self.filter = None,
@@ -216,7 +216,7 @@ impl Search for InBeginning {
     fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
         let mut decoded = Vec::new();
         if self.filter.take().is_some_and(|filter| filter.finish(&mut decoded).is_ok()) {
-            self.pass(&decoded);
+            self.feed_decoded(&decoded);
         }
         self.search.finish(entry)
     }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use serde::Deserialize;
 
 /// The annotation that holds the digest of the image to which an attestation belongs.
-const ATTESTS: &str = "vnd.docker.reference.digest";
+const ATTESTATION_ANNOTATION: &str = "vnd.docker.reference.digest";
 
 /// A multi-platform image index or a single-platform image manifest, in OCI or Docker schema 2 format.
 #[derive(Debug, Deserialize)]
@@ -61,7 +61,7 @@ impl ImageManifest {
 impl ImagePart {
     /// The digest of the image that this manifest makes statements about, if it is an attestation.
     pub fn attested(&self) -> Option<&str> {
-        self.annotations.as_ref()?.get(ATTESTS).map(String::as_str)
+        self.annotations.as_ref()?.get(ATTESTATION_ANNOTATION).map(String::as_str)
     }
 }
 

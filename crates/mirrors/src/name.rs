@@ -70,7 +70,8 @@ impl ArtifactName {
         let completed = kind.repository_named(&format!("{repository}x"));
         let completed = completed.as_deref().and_then(|name| name.strip_suffix('x'));
         let repository = completed.unwrap_or(repository).to_owned();
-        let is_plain = repository.len() <= MAX_NAME_BYTES && !repository.contains(is_odd);
+        let is_plain =
+            repository.len() <= MAX_NAME_BYTES && !repository.contains(is_forbidden_char);
         is_plain
             .then(|| Self { repository, ..Self::all(kind) })
             .ok_or_else(|| malformed(text, kind))
@@ -100,7 +101,7 @@ impl FromStr for ArtifactName {
         let (kind, rest) = split(text).ok_or(NameError::NoKind)?;
         let (repository, version) = kind.split_name(&rest);
         let is_plain = rest.len() <= MAX_NAME_BYTES
-            && !rest.contains(is_odd)
+            && !rest.contains(is_forbidden_char)
             && version.is_none_or(|version| kind.is_version(version));
         let repository = kind.repository_named(repository).filter(|_| is_plain);
         let repository = repository.ok_or_else(|| malformed(text, kind))?;
@@ -131,7 +132,7 @@ fn split(text: &str) -> Option<(&'static dyn Preset, String)> {
     Some((named("docker")?, image))
 }
 
-fn is_odd(char: char) -> bool {
+fn is_forbidden_char(char: char) -> bool {
     char.is_control() || char.is_whitespace() || "?#\\".contains(char)
 }
 

@@ -240,7 +240,7 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Returns the upstream path prefix that replaces the mirror's path in requests. It ends with a slash.
     fn base(&self, origin_path: &str) -> String {
-        folder(origin_path)
+        with_trailing_slash(origin_path)
     }
 
     /// Returns the upstream path prefix for requests to hosts other than the mirror's origin, such as `/v2/` for OCI registries.
@@ -250,7 +250,7 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Maps a path relative to the mirror to an upstream location. `-/HOST/PATH` selects a host other than the origin.
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
-        Place::of(path, query)
+        Place::from_path(path, query)
     }
 
     /// Reinterprets a path as a location on the origin. This is the fallback when [`Self::locate`] finds a host that the mirror does not
@@ -412,9 +412,9 @@ impl PartialEq for dyn Preset {
 impl Eq for dyn Preset {}
 
 impl Place {
-    pub(crate) fn of(path: &str, query: Option<&str>) -> Self {
+    pub(crate) fn from_path(path: &str, query: Option<&str>) -> Self {
         let named = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
-        let named = named.and_then(|(host, path)| Some((host_in(host)?, path)));
+        let named = named.and_then(|(host, path)| Some((parse_host(host)?, path)));
         let (host, path) = named.map_or((None, path), |(host, path)| (Some(host), path));
         Self { host, path: path.to_owned(), query: query.map(str::to_owned) }
     }
@@ -422,13 +422,13 @@ impl Place {
 
 /// Builds a 403 response with `Cache-Control: no-store`.
 pub(crate) fn forbidden(content_type: &'static str, body: String) -> Response<String> {
-    let mut response = uncached(content_type, body);
+    let mut response = no_store_response(content_type, body);
     *response.status_mut() = StatusCode::FORBIDDEN;
     response
 }
 
 /// Builds a 200 response with `Cache-Control: no-store`.
-pub(crate) fn uncached(content_type: &'static str, body: String) -> Response<String> {
+pub(crate) fn no_store_response(content_type: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     for (name, value) in [("content-type", content_type), ("cache-control", "no-store")] {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -438,14 +438,14 @@ pub(crate) fn uncached(content_type: &'static str, body: String) -> Response<Str
 
 /// Parses a path segment as a host name. Except for `localhost`, a host must contain a dot or a port, which distinguishes it from a folder
 /// such as npm's `/-/npm/`.
-pub(crate) fn host_in(segment: &str) -> Option<String> {
+pub(crate) fn parse_host(segment: &str) -> Option<String> {
     // pip sends the colon as `%3A`.
     let host = percent_decode_str(segment).decode_utf8().ok()?.to_ascii_lowercase();
     (host.contains(['.', ':']) || host == "localhost").then_some(host)
 }
 
 /// Returns `path` with exactly one trailing slash.
-pub(crate) fn folder(path: &str) -> String {
+pub(crate) fn with_trailing_slash(path: &str) -> String {
     format!("{}/", path.trim_end_matches('/'))
 }
 
@@ -460,7 +460,7 @@ pub(crate) fn parent(path: &str) -> &str {
 }
 
 /// Percent-decodes a string.
-pub(crate) fn decoded(text: &str) -> std::borrow::Cow<'_, str> {
+pub(crate) fn percent_decode(text: &str) -> std::borrow::Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
 

@@ -4,7 +4,7 @@ use serde_json::Value;
 use crate::digest::{Algorithm, Digest};
 use crate::document::elements::JsonElements;
 use crate::document::html::{HtmlPiece, HtmlScanner, attribute};
-use crate::preset::{decoded, file_name};
+use crate::preset::{file_name, percent_decode};
 
 /// One link on the page of a Python project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,26 +35,26 @@ impl ProjectFile {
     pub fn all_in(page: &[u8]) -> Vec<Self> {
         let mut files = Vec::new();
         if page.trim_ascii_start().starts_with(b"{") {
-            JsonElements::default().push(page, |element| files.extend(Self::in_element(element)));
+            JsonElements::default().push(page, |element| files.extend(Self::from_element(element)));
         } else {
             HtmlScanner::default().push(page, |piece| {
                 if let HtmlPiece::Tag(tag) = piece {
-                    files.extend(Self::in_tag(tag));
+                    files.extend(Self::from_tag(tag));
                 }
             });
         }
         files
     }
 
-    fn at(link: &str) -> Self {
-        let name = decoded(file_name(link.split(['?', '#']).next().unwrap_or_default()));
+    fn from_link(link: &str) -> Self {
+        let name = percent_decode(file_name(link.split(['?', '#']).next().unwrap_or_default()));
         let digest = link
             .split_once("#sha256=")
             .and_then(|(_, hex)| Digest::from_hex(Algorithm::Sha256, hex));
         Self { name: name.to_string(), link: link.to_owned(), digest, ..Self::default() }
     }
 
-    fn in_element(element: &[u8]) -> Option<Self> {
+    fn from_element(element: &[u8]) -> Option<Self> {
         let file: Value = serde_json::from_slice(element).ok()?;
         let has = |name| !matches!(file[name], Value::Null | Value::Bool(false));
         Some(Self {
@@ -64,18 +64,18 @@ impl ProjectFile {
                 .and_then(|hex| Digest::from_hex(Algorithm::Sha256, hex)),
             is_yanked: has("yanked"),
             has_metadata: has("core-metadata") || has("dist-info-metadata"),
-            ..Self::at(file["url"].as_str()?)
+            ..Self::from_link(file["url"].as_str()?)
         })
     }
 
-    fn in_tag(tag: &[u8]) -> Option<Self> {
+    fn from_tag(tag: &[u8]) -> Option<Self> {
         let has = |name| attribute(tag, name).is_some_and(|value| value != "false");
         // This attribute needs no value.
         let mut words = tag.split(|byte| byte.is_ascii_whitespace() || b"=>".contains(byte));
         Some(Self {
             is_yanked: words.any(|word| word.eq_ignore_ascii_case(b"data-yanked")),
             has_metadata: has("data-core-metadata") || has("data-dist-info-metadata"),
-            ..Self::at(&attribute(tag, "href")?)
+            ..Self::from_link(&attribute(tag, "href")?)
         })
     }
 }

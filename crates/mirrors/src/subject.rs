@@ -15,11 +15,11 @@ pub struct Subject {
 
 impl Subject {
     /// Creates a subject for a whole repository, with no version or file.
-    pub(crate) fn of(repository: impl Into<String>) -> Self {
+    pub(crate) fn for_repository(repository: impl Into<String>) -> Self {
         Self { repository: repository.into(), version: None, file: None }
     }
 
-    pub(crate) fn at(self, version: impl Into<String>) -> Self {
+    pub(crate) fn with_version(self, version: impl Into<String>) -> Self {
         Self { version: Some(version.into()), ..self }
     }
 

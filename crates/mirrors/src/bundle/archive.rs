@@ -8,13 +8,13 @@ use tar::{EntryType, Header, PaxExtensions};
 use super::blob::{algorithm_name, is_blob_digest};
 use super::error::BundleError;
 
-const BLOCK: usize = 512;
+const BLOCK_BYTES: usize = 512;
 /// Maximum length of a path that fits into a header.
 const MAX_SHORT_PATH_BYTES: usize = 100;
 /// The two empty blocks that end an archive.
-pub const END_OF_ARCHIVE: &[u8] = &[0; 2 * BLOCK];
+pub const END_OF_ARCHIVE: &[u8] = &[0; 2 * BLOCK_BYTES];
 /// The content of `oci-layout`.
-pub(super) const MARKER: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
+pub(super) const OCI_LAYOUT_JSON: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
 /// Maximum number of headers per archive.
 const MAX_HEADERS: usize = 250_000;
 /// Maximum length of a pax header or long name.
@@ -71,7 +71,7 @@ impl EntryReader {
     pub fn wanted(&self) -> usize {
         match self.expected {
             Expected::Extension(_, len) => len,
-            Expected::Header | Expected::LastBlock => self.padding + BLOCK,
+            Expected::Header | Expected::LastBlock => self.padding + BLOCK_BYTES,
         }
     }
 
@@ -90,7 +90,7 @@ impl EntryReader {
         match std::mem::take(&mut self.expected) {
             Expected::Extension(kind, len) => {
                 self.padding = padding(len as u64).len();
-                self.extend(kind, block).map(|()| EntryStep::More)
+                self.read_extended_header(kind, block).map(|()| EntryStep::More)
             }
             Expected::LastBlock if is_empty() => Ok(EntryStep::End),
             Expected::LastBlock => Err(BundleError::Archive("a header is empty")),
@@ -126,7 +126,7 @@ impl EntryReader {
         let path = self.path.take().unwrap_or_else(|| header.path_bytes().into_owned());
         let path = String::from_utf8_lossy(&path);
         let len = self.len.take().unwrap_or(stated);
-        let name = EntryName::of(&path)?;
+        let name = EntryName::from_path(&path)?;
         match kind {
             EntryType::Directory if len == 0 => Ok(EntryStep::More),
             EntryType::Regular if len <= MAX_ENTRY_BYTES => {
@@ -139,7 +139,7 @@ impl EntryReader {
         }
     }
 
-    fn extend(&mut self, kind: EntryType, bytes: &[u8]) -> Result<(), BundleError> {
+    fn read_extended_header(&mut self, kind: EntryType, bytes: &[u8]) -> Result<(), BundleError> {
         const MALFORMED: BundleError = BundleError::Archive("an extended header is malformed");
         match kind {
             EntryType::GNULongName => {
@@ -165,7 +165,7 @@ impl EntryReader {
 }
 
 impl EntryName {
-    fn of(path: &str) -> Result<Self, BundleError> {
+    fn from_path(path: &str) -> Result<Self, BundleError> {
         let segments: Vec<_> =
             path.split('/').filter(|segment| !matches!(*segment, "" | ".")).collect();
         if path.starts_with('/') || path.split(['/', '\\']).any(|segment| segment == "..") {
@@ -177,7 +177,7 @@ impl EntryName {
             ["blobs", algorithm, hex] if is_blob_digest(algorithm, hex) => {
                 Self::Blob(hex.to_owned())
             }
-            _ => Self::Other(super::error::shown(path)),
+            _ => Self::Other(super::error::truncate_for_message(path)),
         })
     }
 
@@ -197,12 +197,12 @@ impl EntryName {
 
     /// Returns the size that a file of `len` bytes occupies in the archive, including tar headers and padding.
     pub(super) fn archived_len(&self, len: u64) -> u64 {
-        self.header(len).len() as u64 + len.next_multiple_of(BLOCK as u64)
+        self.header(len).len() as u64 + len.next_multiple_of(BLOCK_BYTES as u64)
     }
 }
 
 /// One tar header. It has no time and no owner, so that the same content gives the same bytes.
-fn header_block(kind: EntryType, path: &str, len: u64) -> [u8; BLOCK] {
+fn header_block(kind: EntryType, path: &str, len: u64) -> [u8; BLOCK_BYTES] {
     let mut header = Header::new_gnu();
     for (place, byte) in header.as_old_mut().name.iter_mut().zip(path.bytes()) {
         *place = byte;
@@ -231,12 +231,12 @@ impl fmt::Display for EntryName {
 
 /// Returns the zero bytes that pad a file of `len` bytes to a whole number of tar blocks.
 pub fn padding(len: u64) -> &'static [u8] {
-    let rest = len.wrapping_neg() % BLOCK as u64;
+    let rest = len.wrapping_neg() % BLOCK_BYTES as u64;
     &END_OF_ARCHIVE[..usize::try_from(rest).unwrap_or_default()]
 }
 
 /// Returns the first tar block of every exported bundle. An archive that starts differently was packed by another tool, and its entries may
 /// be in any order.
-pub fn first_block() -> [u8; BLOCK] {
-    header_block(EntryType::Regular, &EntryName::Marker.to_string(), MARKER.len() as u64)
+pub fn first_block() -> [u8; BLOCK_BYTES] {
+    header_block(EntryType::Regular, &EntryName::Marker.to_string(), OCI_LAYOUT_JSON.len() as u64)
 }

@@ -2,8 +2,8 @@
 use std::collections::BTreeSet;
 
 use super::archive::MAX_ENTRY_BYTES;
-use super::error::{BundleError, shown};
-use crate::record::{ArtifactRecord, ArtifactShape, MAX_ALIASES, is_path, is_target};
+use super::error::{BundleError, truncate_for_message};
+use crate::record::{ArtifactRecord, ArtifactShape, MAX_ALIASES, is_path, is_safe_relative_path};
 
 /// Maximum number of branches and tags of one version.
 pub(super) const MAX_TAGS: usize = 64;
@@ -27,18 +27,27 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         repository,
     )?;
     if record.tags.len() > MAX_TAGS {
-        return Err(BundleError::Oversized(shown(&record.name()), "more than 64 tags"));
+        return Err(BundleError::Oversized(
+            truncate_for_message(&record.name()),
+            "more than 64 tags",
+        ));
     }
     record.tags.iter().try_for_each(|tag| require(rules.is_tag(tag), "a tag", tag))?;
     if record.locks.len() > MAX_LOCKS {
-        return Err(BundleError::Oversized(shown(&record.name()), "more than 64 locks"));
+        return Err(BundleError::Oversized(
+            truncate_for_message(&record.name()),
+            "more than 64 locks",
+        ));
     }
     record
         .locks
         .iter()
-        .try_for_each(|lock| require(is_lock(lock), "the digest of a lock", lock))?;
+        .try_for_each(|lock| require(is_lock_digest(lock), "the digest of a lock", lock))?;
     if record.aliases.len() > MAX_ALIASES {
-        return Err(BundleError::Oversized(shown(&record.name()), "more than 16 aliases"));
+        return Err(BundleError::Oversized(
+            truncate_for_message(&record.name()),
+            "more than 16 aliases",
+        ));
     }
     for alias in &record.aliases {
         require(rules.is_repository(alias) && is_path(alias), "the name of a repository", alias)?;
@@ -53,16 +62,16 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         let is_valid = is_path(&file.name)
             && file.size <= MAX_ENTRY_BYTES
             && names.insert(&file.name)
-            && file.path.as_deref().is_none_or(is_target)
+            && file.path.as_deref().is_none_or(is_safe_relative_path)
             && rules.may_have(record, file);
         require(is_valid, "a file of its artifact", &file.name)
     })
 }
 
-pub(super) fn is_lock(text: &str) -> bool {
+pub(super) fn is_lock_digest(text: &str) -> bool {
     text.len() == OWNER_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn require(holds: bool, what: &'static str, text: &str) -> Result<(), BundleError> {
-    if holds { Ok(()) } else { Err(BundleError::name(what, text)) }
+    if holds { Ok(()) } else { Err(BundleError::invalid_name(what, text)) }
 }

@@ -4,7 +4,7 @@ use thiserror::Error;
 use super::blob::digest_text;
 
 /// Maximum number of characters from a bundle that an error message quotes.
-const MAX_SHOWN: usize = 200;
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// Why a bundle is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -56,19 +56,19 @@ pub enum BundleError {
 
 impl BundleError {
     pub(super) fn malformed(what: &str, why: impl std::fmt::Display) -> Self {
-        Self::Malformed(shown(what), shown(&why.to_string()))
+        Self::Malformed(truncate_for_message(what), truncate_for_message(&why.to_string()))
     }
 
-    pub(super) fn name(what: &'static str, text: &str) -> Self {
-        Self::Name(what, shown(text))
+    pub(super) fn invalid_name(what: &'static str, text: &str) -> Self {
+        Self::Name(what, truncate_for_message(text))
     }
 
     /// Creates the error for a disallowed archive entry at the given path.
     pub fn entry(path: &str, why: &'static str) -> Self {
-        Self::Entry(shown(path), why)
+        Self::Entry(truncate_for_message(path), why)
     }
 }
 
-pub(super) fn shown(text: &str) -> String {
-    text.chars().take(MAX_SHOWN).collect()
+pub(super) fn truncate_for_message(text: &str) -> String {
+    text.chars().take(MAX_QUOTED_CHARS).collect()
 }

@@ -3,14 +3,14 @@
 //! Signatures and referrers are entries of a bundle's index, and become parts of their images.
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::preset::host_in;
+use crate::preset::parse_host;
 use crate::record::image::subject_of_tag;
 use crate::record::{ArtifactRecord, ArtifactShape};
 
 /// Expands a short image name as Docker and Kubernetes do, such as `alpine` to `docker.io/library/alpine`.
 pub(super) fn full_name(name: &str) -> String {
     match name.split_once('/') {
-        Some((first, _)) if host_in(first).is_some() => name.to_owned(),
+        Some((first, _)) if parse_host(first).is_some() => name.to_owned(),
         Some(_) => format!("docker.io/{name}"),
         None => format!("docker.io/library/{name}"),
     }
@@ -18,7 +18,7 @@ pub(super) fn full_name(name: &str) -> String {
 
 /// Merges each signature or referrer into the records of the images that it refers to. If there is no such image, it remains a separate
 /// record. `spend` is called with the number of files examined, so that the caller can limit the work.
-pub(super) fn attach<E>(
+pub(super) fn attach_referrers<E>(
     records: Vec<ArtifactRecord>,
     mut spend: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Vec<ArtifactRecord>, E> {

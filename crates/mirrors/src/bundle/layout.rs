@@ -8,12 +8,12 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 
-use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, padding};
+use super::archive::{END_OF_ARCHIVE, EntryName, MAX_ENTRY_BYTES, OCI_LAYOUT_JSON, padding};
 use super::blob::{BundleBlob, digest_text, has_digest, is_blob_digest};
 use super::checks::{OWNER_DIGITS, check};
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList, ReusedBlob};
-use super::error::{BundleError, shown};
-use super::images::{attach, full_name};
+use super::error::{BundleError, truncate_for_message};
+use super::images::{attach_referrers, full_name};
 use crate::digest::Algorithm;
 use crate::record::image::OCI_INDEX;
 use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Referrer};
@@ -30,19 +30,19 @@ const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+
 const MANIFEST_TYPES: [&str; 4] =
     [OCI_MANIFEST, OCI_INDEX, "application/vnd.docker.distribution.manifest.v2+json", DOCKER_LIST];
 /// The prefix of Straightway's media types.
-const OWN_TYPES: &str = "application/vnd.straightway.";
+const VENDOR_TYPE_PREFIX: &str = "application/vnd.straightway.";
 pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
 /// The config media type of a model imported from a local folder. Older releases reject this unknown type. That is intended, because they
 /// would otherwise request the model from the upstream service.
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
 /// The annotation on an image's index entry that lists the digests of blobs missing from the bundle, separated by commas.
-pub(super) const ABSENT: &str = "vnd.straightway.absent";
-/// The annotation that lists which [`ABSENT`] blobs were left out because they belong to unselected platforms.
-pub(super) const OMITTED: &str = "vnd.straightway.omitted";
+pub(super) const ABSENT_ANNOTATION: &str = "vnd.straightway.absent";
+/// The annotation that lists which [`ABSENT_ANNOTATION`] blobs were left out because they belong to unselected platforms.
+pub(super) const OMITTED_ANNOTATION: &str = "vnd.straightway.omitted";
 /// The annotation in which `docker save` and containerd store an image's full name.
-pub(super) const FULL_NAME: &str = "io.containerd.image.name";
+pub(super) const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
 /// The annotation that holds the digest of a signed manifest. `docker save` and containerd put it on signatures in place of a name.
-const SUBJECT: &str = "io.containerd.manifest.subject";
+const SUBJECT_ANNOTATION: &str = "io.containerd.manifest.subject";
 
 /// What an import stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,7 +104,11 @@ pub fn check_marker(bytes: &[u8]) -> Result<(), BundleError> {
         image_layout_version: String,
     }
     let Marker { image_layout_version: version } = parse("oci-layout", bytes)?;
-    if version.starts_with("1.") { Ok(()) } else { Err(BundleError::Unknown(shown(&version))) }
+    if version.starts_with("1.") {
+        Ok(())
+    } else {
+        Err(BundleError::Unknown(truncate_for_message(&version)))
+    }
 }
 
 impl BundleContents {
@@ -149,7 +153,7 @@ impl BundleContents {
     /// bytes.
     pub fn head(&self) -> Vec<u8> {
         let mut head = Vec::new();
-        let first = [(EntryName::Marker, MARKER), (EntryName::Index, &self.index[..])];
+        let first = [(EntryName::Marker, OCI_LAYOUT_JSON), (EntryName::Index, &self.index[..])];
         let others =
             self.documents.iter().map(|(hex, bytes)| (EntryName::Blob(hex.clone()), &bytes[..]));
         for (name, bytes) in first.into_iter().chain(others) {
@@ -164,7 +168,7 @@ impl BundleContents {
         let documents = self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64));
         let blobs = documents.chain(self.blobs.iter().map(|blob| (&blob.hex, blob.len)));
         let blob_lens = blobs.map(|(hex, len)| EntryName::Blob(hex.clone()).archived_len(len));
-        EntryName::Marker.archived_len(MARKER.len() as u64)
+        EntryName::Marker.archived_len(OCI_LAYOUT_JSON.len() as u64)
             + EntryName::Index.archived_len(self.index.len() as u64)
             + blob_lens.sum::<u64>()
             + END_OF_ARCHIVE.len() as u64
@@ -189,7 +193,8 @@ impl ImageParts {
         let implied = if shape.manifests.is_some() { OCI_INDEX } else { OCI_MANIFEST };
         let stated = shape.media_type.as_deref().unwrap_or(implied);
         let media_type = MANIFEST_TYPES.into_iter().find(|known| *known == stated);
-        let media_type = media_type.ok_or_else(|| BundleError::Unknown(shown(stated)))?;
+        let media_type =
+            media_type.ok_or_else(|| BundleError::Unknown(truncate_for_message(stated)))?;
         let referrer = shape.subject.map(|subject| {
             let mut descriptor =
                 json!({ "mediaType": media_type, "digest": digest_text(hex), "size": bytes.len() });
@@ -219,8 +224,8 @@ impl ImageParts {
         if config_type == CONFIG_TYPE || config_type == OWN_MODEL_TYPE {
             let title = |layer| annotation(layer, ANNOTATION_TITLE).unwrap_or_default().to_owned();
             parts.titles = Some(layers().map(title).collect());
-        } else if config_type.starts_with(OWN_TYPES) {
-            return Err(BundleError::Unknown(shown(&config_type)));
+        } else if config_type.starts_with(VENDOR_TYPE_PREFIX) {
+            return Err(BundleError::Unknown(truncate_for_message(&config_type)));
         }
         Ok(parts)
     }
@@ -246,17 +251,17 @@ impl LayoutReader {
             known: BTreeMap::new(),
             total_bytes,
         };
-        lists.iter().try_for_each(|blob| layout.want(blob, false))?;
-        blobs.iter().try_for_each(|blob| layout.want(blob, true))?;
+        lists.iter().try_for_each(|blob| layout.mark_wanted(blob, false))?;
+        blobs.iter().try_for_each(|blob| layout.mark_wanted(blob, true))?;
         Ok(layout)
     }
 
     /// Returns the expected length of the blob `hex` if it is a manifest or other document that the reader still needs.
-    pub(super) fn wants(&self, hex: &str) -> Option<u64> {
+    pub(super) fn wanted_len(&self, hex: &str) -> Option<u64> {
         self.wanted.get(hex).map(|(len, _)| *len)
     }
 
-    fn want(&mut self, blob: &BundleBlob, is_manifest: bool) -> Result<(), BundleError> {
+    fn mark_wanted(&mut self, blob: &BundleBlob, is_manifest: bool) -> Result<(), BundleError> {
         if blob.len > MAX_DOCUMENT_BYTES {
             return Err(BundleError::Limit("a manifest or configuration of more than 16 MiB"));
         }
@@ -267,7 +272,7 @@ impl LayoutReader {
     }
 
     /// Verifies and stores the metadata document with the digest `hex`, and marks the documents that it refers to as needed. Ignores a
-    /// document that the reader does not [want](Self::wants).
+    /// document that the reader does not [want](Self::wanted_len).
     pub(super) fn add(&mut self, hex: &str, bytes: Vec<u8>) -> Result<(), BundleError> {
         let Some((len, is_manifest)) = self.wanted.remove(hex) else { return Ok(()) };
         if bytes.len() as u64 != len {
@@ -282,9 +287,9 @@ impl LayoutReader {
         }
         let parts = is_manifest.then(|| ImageParts::read(hex, &bytes)).transpose()?;
         if let Some(parts) = &parts {
-            parts.manifests.iter().try_for_each(|blob| self.want(blob, true))?;
+            parts.manifests.iter().try_for_each(|blob| self.mark_wanted(blob, true))?;
             if let Some(config) = parts.blobs.first().filter(|_| parts.titles.is_some()) {
-                self.want(config, false)?;
+                self.mark_wanted(config, false)?;
             }
         }
         self.known.insert(hex.to_owned(), (self.documents.len(), parts));
@@ -299,8 +304,8 @@ impl LayoutReader {
         let mut unnamed = BTreeMap::<_, Vec<_>>::new();
         for root in &self.roots {
             let blob = blob_of(root)?;
-            let parts = self.parts(&blob)?.ok_or_else(|| missing(&blob))?;
-            if let Some(subject) = annotation(root, SUBJECT)
+            let parts = self.parts(&blob)?.ok_or_else(|| missing_blob_error(&blob))?;
+            if let Some(subject) = annotation(root, SUBJECT_ANNOTATION)
                 && mode == ImportMode::Artifacts
                 && name_of(root).is_none()
             {
@@ -308,10 +313,12 @@ impl LayoutReader {
                 continue;
             }
             let artifact = match &parts.titles {
-                Some(titles) => self.described(parts, titles, &mut budget)?,
-                None => {
-                    self.image(root, (mode == ImportMode::Blobs).then_some("image"), &mut budget)?
-                }
+                Some(titles) => self.record_from_config(parts, titles, &mut budget)?,
+                None => self.image_record(
+                    root,
+                    (mode == ImportMode::Blobs).then_some("image"),
+                    &mut budget,
+                )?,
             };
             check(&artifact)?;
             if artifact.kind.shape() == ArtifactShape::Model {
@@ -319,7 +326,7 @@ impl LayoutReader {
             }
             artifacts.push(artifact);
         }
-        self.add_unnamed(&mut artifacts, &unnamed, &mut budget)?;
+        self.add_unnamed_signatures(&mut artifacts, &unnamed, &mut budget)?;
         let mut lens = BTreeMap::new();
         let mut blobs = Vec::new();
         lens.extend(self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64)));
@@ -331,7 +338,7 @@ impl LayoutReader {
                 Some(_) => {}
             }
         }
-        let artifacts = attach(artifacts, |files| spend(&mut budget, files))?;
+        let artifacts = attach_referrers(artifacts, |files| spend(&mut budget, files))?;
         let mut earlier = self.earlier_files()?;
         let mut reused = Vec::new();
         blobs.retain(|blob| {
@@ -350,7 +357,7 @@ impl LayoutReader {
 
     /// Adds each unnamed signature to the repositories that contain the signed manifest. Signatures for platforms missing from the bundle
     /// are skipped.
-    fn add_unnamed(
+    fn add_unnamed_signatures(
         &self,
         artifacts: &mut Vec<ArtifactRecord>,
         by_subject: &BTreeMap<&str, Vec<&Descriptor>>,
@@ -372,7 +379,7 @@ impl LayoutReader {
                 .filter_map(|file| by_subject.get(file.digest.to_string().as_str()))
                 .flatten();
             let found: Vec<_> = roots
-                .map(|root| self.image(root, Some(&image.repository), budget))
+                .map(|root| self.image_record(root, Some(&image.repository), budget))
                 .collect::<Result<_, _>>()?;
             artifacts.extend(found);
             at += 1;
@@ -385,11 +392,14 @@ impl LayoutReader {
         let mut files = BTreeMap::<_, Vec<_>>::new();
         let mut seen = BTreeSet::new();
         for blob in self.lists.iter().filter(|blob| seen.insert(blob.hex.clone())) {
-            let (at, _) = self.known.get(&blob.hex).ok_or_else(|| missing(blob))?;
+            let (at, _) = self.known.get(&blob.hex).ok_or_else(|| missing_blob_error(blob))?;
             let list: EarlierList = parse("a list of earlier files", &self.documents[*at].1)?;
             for file in list.files {
                 if !file.is_valid() {
-                    return Err(BundleError::name("a file of an earlier bundle", &file.path));
+                    return Err(BundleError::invalid_name(
+                        "a file of an earlier bundle",
+                        &file.path,
+                    ));
                 }
                 files.entry(file.blob.clone()).or_default().push(file);
             }
@@ -407,14 +417,14 @@ impl LayoutReader {
     }
 
     /// Builds the record of a model or package from its configuration blob, and matches the record's files to the manifest's layers.
-    fn described(
+    fn record_from_config(
         &self,
         parts: &ImageParts,
         titles: &[String],
         budget: &mut usize,
     ) -> Result<ArtifactRecord, BundleError> {
         let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
-        let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing(config))?;
+        let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing_blob_error(config))?;
         let bytes = &self.documents[*at].1;
         let what = format!("the blob {}", config.digest_text());
         // A long configuration counts too, because it is parsed each time.
@@ -431,19 +441,22 @@ impl LayoutReader {
                 return Err(BundleError::WrongSize(layer.hex.clone()));
             }
             if file.digest.algorithm() == Algorithm::Sha256 && file.digest.hex() != layer.hex {
-                return Err(BundleError::WrongDigest(format!("{:?}", shown(&file.name))));
+                return Err(BundleError::WrongDigest(format!(
+                    "{:?}",
+                    truncate_for_message(&file.name)
+                )));
             }
             file.blob = Some(layer.hex.clone());
         }
         match layers.pop_first() {
-            Some((title, _)) => Err(BundleError::name("a file of its artifact", title)),
+            Some((title, _)) => Err(BundleError::invalid_name("a file of its artifact", title)),
             None => Ok(artifact),
         }
     }
 
     /// Builds the record for the image `root`. The name is `repository` if given, and otherwise comes from the descriptor. A multi-platform
     /// image needs only one platform's manifest to be present.
-    fn image(
+    fn image_record(
         &self,
         root: &Descriptor,
         repository: Option<&str>,
@@ -453,9 +466,9 @@ impl LayoutReader {
         let version = blob.digest_text();
         let mut image = match repository {
             Some(name) => ArtifactRecord::new(RecordKind::Docker, name.to_owned(), version),
-            None => named_image(root, version)?,
+            None => new_image_record(root, version)?,
         };
-        let [absent, omitted]: [BTreeSet<_>; 2] = [ABSENT, OMITTED]
+        let [absent, omitted]: [BTreeSet<_>; 2] = [ABSENT_ANNOTATION, OMITTED_ANNOTATION]
             .map(|name| annotation(root, name).unwrap_or_default().split(',').collect());
         let mut open = vec![blob];
         let mut seen = BTreeSet::new();
@@ -501,14 +514,14 @@ impl LayoutReader {
 }
 
 /// Creates an image record without files, taking the name from the annotations of `root`.
-fn named_image(root: &Descriptor, version: String) -> Result<ArtifactRecord, BundleError> {
+fn new_image_record(root: &Descriptor, version: String) -> Result<ArtifactRecord, BundleError> {
     let Some(full) = name_of(root) else {
         return Err(BundleError::Unnamed(version));
     };
     let (name, digest) =
         full.split_once('@').map_or((full, None), |(name, digest)| (name, Some(digest)));
     if digest.is_some_and(|digest| digest != version) {
-        return Err(BundleError::name("the name of another image", full));
+        return Err(BundleError::invalid_name("the name of another image", full));
     }
     let (repository, tag) = match name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
         Some((repository, tag)) => (repository, Some(tag)),
@@ -519,7 +532,8 @@ fn named_image(root: &Descriptor, version: String) -> Result<ArtifactRecord, Bun
 }
 
 fn name_of(root: &Descriptor) -> Option<&str> {
-    let name = match [FULL_NAME, ANNOTATION_REF_NAME].map(|name| annotation(root, name)) {
+    let name = match [FULL_NAME_ANNOTATION, ANNOTATION_REF_NAME].map(|name| annotation(root, name))
+    {
         // An export has completed it, and the mirror's registry may have no `library/`.
         [Some(full), Some(short)] if full == full_name(short) => Some(short),
         [full, short] => full.or(short),
@@ -544,7 +558,7 @@ fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), Bu
     distinct.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
 }
 
-fn missing(blob: &BundleBlob) -> BundleError {
+fn missing_blob_error(blob: &BundleBlob) -> BundleError {
     BundleError::Missing(EntryName::Blob(blob.hex.clone()).to_string())
 }
 
@@ -552,7 +566,7 @@ fn blob_of(descriptor: &Descriptor) -> Result<BundleBlob, BundleError> {
     let digest = descriptor.digest();
     let hex = match digest.split_once(':') {
         Some((algorithm, hex)) if is_blob_digest(algorithm, hex) => hex.to_owned(),
-        _ => return Err(BundleError::name("a SHA-256 or SHA-512", digest)),
+        _ => return Err(BundleError::invalid_name("a SHA-256 or SHA-512", digest)),
     };
     match u64::try_from(descriptor.size()) {
         Ok(len) if len <= MAX_ENTRY_BYTES => Ok(BundleBlob { hex, len }),
@@ -580,7 +594,7 @@ mod tests {
             let index = serde_json::json!({ "schemaVersion": 2, "manifests": [root] });
             let mut layout = LayoutReader::new(index.to_string().into_bytes()).unwrap();
             layout.total_bytes = total_bytes;
-            layout.want(&blob, false).unwrap();
+            layout.mark_wanted(&blob, false).unwrap();
             assert_eq!(layout.add(&blob.hex, b"{}".to_vec()).is_ok(), fits);
         }
     }

@@ -78,7 +78,7 @@ impl BundleReader {
         match self.entries.feed(&bytes)? {
             EntryStep::More => Ok(BundleStep::More),
             EntryStep::File(name, len) => self.begin(name, len),
-            EntryStep::End => match self.blobs()?.pop_first() {
+            EntryStep::End => match self.begin_blobs()?.pop_first() {
                 Some((hex, _)) => Err(BundleError::Missing(EntryName::Blob(hex).to_string())),
                 None => Ok(BundleStep::End),
             },
@@ -89,13 +89,15 @@ impl BundleReader {
         let unexpected = || BundleError::entry(&name.to_string(), OUT_OF_ORDER);
         match (&self.phase, &name) {
             (ReadPhase::Marker, EntryName::Marker) | (ReadPhase::Index, EntryName::Index) => {}
-            (ReadPhase::Documents(layout), EntryName::Blob(hex)) if layout.wants(hex).is_some() => {
-                if layout.wants(hex) != Some(len) {
+            (ReadPhase::Documents(layout), EntryName::Blob(hex))
+                if layout.wanted_len(hex).is_some() =>
+            {
+                if layout.wanted_len(hex) != Some(len) {
                     return Err(BundleError::WrongSize(hex.clone()));
                 }
             }
             (ReadPhase::Documents(_) | ReadPhase::Blobs(_), EntryName::Blob(hex)) => {
-                return match self.blobs()?.remove(hex) {
+                return match self.begin_blobs()?.remove(hex) {
                     Some(expected) if expected == len => {
                         Ok(BundleStep::Blob(BundleBlob { hex: hex.clone(), len }))
                     }
@@ -113,7 +115,7 @@ impl BundleReader {
     }
 
     /// Finishes reading the metadata documents, and switches to reading blobs.
-    fn blobs(&mut self) -> Result<&mut BTreeMap<String, u64>, BundleError> {
+    fn begin_blobs(&mut self) -> Result<&mut BTreeMap<String, u64>, BundleError> {
         self.phase = match std::mem::replace(&mut self.phase, ReadPhase::Marker) {
             ReadPhase::Documents(layout) => {
                 let blobs = self.contents.insert(layout.finish(self.mode)?).blobs.iter();

@@ -8,13 +8,13 @@ use oci_spec::image::{
 use serde::Serialize;
 
 use super::blob::BundleBlob;
-use super::checks::{MAX_LOCKS, MAX_TAGS, is_lock};
+use super::checks::{MAX_LOCKS, MAX_TAGS, is_lock_digest};
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList};
 use super::error::BundleError;
 use super::images::full_name;
 use super::layout::{
-    ABSENT, BundleContents, CONFIG_TYPE, FULL_NAME, ImportMode, MAX_DOCUMENT_BYTES, OMITTED,
-    OWN_MODEL_TYPE,
+    ABSENT_ANNOTATION, BundleContents, CONFIG_TYPE, FULL_NAME_ANNOTATION, ImportMode,
+    MAX_DOCUMENT_BYTES, OMITTED_ANNOTATION, OWN_MODEL_TYPE,
 };
 use crate::hub::HubRequest;
 use crate::record::ArtifactRecord;
@@ -22,7 +22,7 @@ use crate::record::ArtifactRecord;
 const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
 const FILE_TYPE: &str = "application/octet-stream";
 /// Maximum number of files in one [`EarlierList`], which keeps the list below the document size limit.
-const FILES_IN_LIST: usize = 2000;
+const MAX_FILES_PER_LIST: usize = 2000;
 
 /// Builds a bundle's OCI index and manifests from artifacts. The output does not depend on the order in which the artifacts are added.
 #[derive(Debug, Default)]
@@ -48,14 +48,14 @@ impl LayoutWriter {
         let mut tags = Vec::from_iter(artifact.tags);
         tags.sort_by_key(|tag| tag != HubRequest::MAIN && tag != "latest");
         artifact.tags = tags.into_iter().take(MAX_TAGS).collect();
-        let locks = artifact.locks.into_iter().filter(|lock| is_lock(lock));
+        let locks = artifact.locks.into_iter().filter(|lock| is_lock_digest(lock));
         artifact.locks = locks.take(MAX_LOCKS).collect();
         let layers = artifact.files.iter().filter_map(|file| {
             let blob = BundleBlob { hex: file.blob.clone()?, len: file.size };
             Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))
         });
         let config_type = if artifact.is_own { OWN_MODEL_TYPE } else { CONFIG_TYPE };
-        let config = self.add_document(json(&artifact)?);
+        let config = self.add_document(to_sorted_json(&artifact)?);
         let manifest = ImageManifestBuilder::default()
             .schema_version(SCHEMA_VERSION)
             .media_type(MediaType::ImageManifest)
@@ -64,7 +64,7 @@ impl LayoutWriter {
             .layers(layers.collect::<Vec<_>>())
             .build()
             .map_err(|error| BundleError::malformed("a manifest", error))?;
-        let blob = self.add_document(json(&manifest)?);
+        let blob = self.add_document(to_sorted_json(&manifest)?);
         let name = artifact.name();
         let media_type = MediaType::ImageManifest.to_string();
         let mut root = descriptor(&media_type, &blob, [(ANNOTATION_REF_NAME, name.clone())]);
@@ -93,10 +93,13 @@ impl LayoutWriter {
         root: &BundleBlob,
         left_out: &LeftOut,
     ) {
-        let lists = [(ABSENT, left_out.absent.join(",")), (OMITTED, left_out.omitted.join(","))];
+        let lists = [
+            (ABSENT_ANNOTATION, left_out.absent.join(",")),
+            (OMITTED_ANNOTATION, left_out.omitted.join(",")),
+        ];
         let absent = lists.into_iter().filter(|(_, list)| !list.is_empty());
         // containerd does not complete a short name, and Kubernetes only looks for the full one.
-        let names = [(ANNOTATION_REF_NAME, name.clone()), (FULL_NAME, full_name(&name))];
+        let names = [(ANNOTATION_REF_NAME, name.clone()), (FULL_NAME_ANNOTATION, full_name(&name))];
         let annotations = names.into_iter().chain(absent);
         self.roots.insert(name, descriptor(media_type, root, annotations));
     }
@@ -122,9 +125,9 @@ impl LayoutWriter {
             return Ok(whole);
         }
         self.documents.extend(whole.documents);
-        for files in Vec::from_iter(earlier).chunks(FILES_IN_LIST) {
+        for files in Vec::from_iter(earlier).chunks(MAX_FILES_PER_LIST) {
             let list = EarlierList { media_type: EARLIER_TYPE.to_owned(), files: files.to_vec() };
-            let blob = self.add_document(json(&list)?);
+            let blob = self.add_document(to_sorted_json(&list)?);
             // No name begins with a space, so the lists come first.
             self.roots.insert(format!(" {}", blob.hex), descriptor(EARLIER_TYPE, &blob, []));
         }
@@ -136,7 +139,7 @@ impl LayoutWriter {
         let mut index = ImageIndex::default();
         index.set_media_type(Some(MediaType::ImageIndex));
         index.set_manifests(self.roots.values().cloned().collect());
-        let index = json(&index)?;
+        let index = to_sorted_json(&index)?;
         if index.len() as u64 > MAX_DOCUMENT_BYTES {
             return Err(BundleError::Limit("an index of more than 16 MiB"));
         }
@@ -160,7 +163,7 @@ fn descriptor(
 }
 
 /// Serializes a document with sorted keys, because annotations have no order of their own.
-fn json(document: &impl Serialize) -> Result<Vec<u8>, BundleError> {
+fn to_sorted_json(document: &impl Serialize) -> Result<Vec<u8>, BundleError> {
     let value = serde_json::to_value(document);
     let mut value = value.map_err(|error| BundleError::malformed("a manifest", error))?;
     value.sort_all_objects();

@@ -3,7 +3,7 @@
 /// Maximum length of an object in bytes. A longer one is skipped.
 const MAX_ELEMENT_BYTES: usize = 32 * 1024;
 /// The JSON nesting depth inside an array element: 1 for the document, 2 for the array, 3 for the element.
-const DEPTH: usize = 3;
+const ELEMENT_DEPTH: usize = 3;
 
 /// Finds the elements of arrays in a stream of JSON.
 #[derive(Debug, Default)]
@@ -27,10 +27,10 @@ impl JsonElements {
                 b'}' | b']' => self.depth = self.depth.saturating_sub(1),
                 _ => {}
             }
-            if before.max(self.depth) >= DEPTH && self.held.len() <= MAX_ELEMENT_BYTES {
+            if before.max(self.depth) >= ELEMENT_DEPTH && self.held.len() <= MAX_ELEMENT_BYTES {
                 self.held.push(byte);
             }
-            if before == DEPTH && self.depth < DEPTH {
+            if before == ELEMENT_DEPTH && self.depth < ELEMENT_DEPTH {
                 if self.held.len() <= MAX_ELEMENT_BYTES {
                     take(&self.held);
                 }

@@ -32,7 +32,7 @@ impl EntryScanner {
     pub(super) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         for byte in bytes {
             let is_first = !self.is_in_string && self.depth == 1 && *byte == b'{';
-            self.follow(*byte);
+            self.track_nesting(*byte);
             if self.held.is_empty() && !is_first {
                 self.members.push(&[*byte], &|_| None, out);
                 continue;
@@ -52,7 +52,7 @@ impl EntryScanner {
         self.held.clear();
     }
 
-    fn follow(&mut self, byte: u8) {
+    fn track_nesting(&mut self, byte: u8) {
         match (self.is_in_string, byte) {
             (_, b'"') if !self.is_escaped => self.is_in_string = !self.is_in_string,
             (false, b'{' | b'[') => self.depth += 1,

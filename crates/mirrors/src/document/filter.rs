@@ -10,10 +10,10 @@ use super::rewrite::Rewriter;
 const MAX_BYTES: u64 = 1 << 30;
 /// Maximum size in bytes of a document that is rewritten. The largest known documents are 40 MB.
 const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
-/// Documents up to this size in bytes are exempt from the compression ratio limit, [`MAX_GROWTH`].
-const FREE_BYTES: u64 = 64 << 20;
+/// Documents up to this size in bytes are exempt from the compression ratio limit, [`MAX_COMPRESSION_RATIO`].
+const RATIO_EXEMPT_BYTES: u64 = 64 << 20;
 /// Maximum compression ratio, as protection against decompression bombs. Real documents reach a ratio of 30.
-const MAX_GROWTH: u64 = 200;
+const MAX_COMPRESSION_RATIO: u64 = 200;
 /// The allowance for gzip overhead, which stops an endless stream of empty blocks. A document is rejected once `compressed > 2 * decoded +
 /// MAX_PADDING_BYTES`. The allowance covers the largest gzip header (192 KiB).
 const MAX_PADDING_BYTES: u64 = 256 << 10;
@@ -27,7 +27,7 @@ pub enum DocumentError {
     #[error("the document is longer than {} MiB", .0 >> 20)]
     TooLong(u64),
     /// The compression ratio is implausibly high, as in a decompression bomb.
-    #[error("the document grows to more than {MAX_GROWTH} times its size")]
+    #[error("the document grows to more than {MAX_COMPRESSION_RATIO} times its size")]
     TooCompressed,
     /// The document is not valid gzip.
     #[error("the document cannot be decompressed: {0}")]
@@ -55,21 +55,21 @@ impl DocumentFilter {
     pub fn step(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, DocumentError> {
         let input = &input[..input.len().min(STEP_BYTES)];
         let Some(decoder) = &mut self.decoder else {
-            return self.pass(input.len(), input, out).map(|()| input.len());
+            return self.write_decoded(input.len(), input, out).map(|()| input.len());
         };
         let taken = decoder.write(input)?;
         if taken == 0 && !input.is_empty() {
             return Err(io::Error::other("it has bytes after its end").into());
         }
         let decoded = std::mem::take(decoder.get_mut());
-        self.pass(taken, &decoded, out).map(|()| taken)
+        self.write_decoded(taken, &decoded, out).map(|()| taken)
     }
 
     /// Flushes the remaining output to `out`. Call this after the last input byte.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Result<(), DocumentError> {
         // An empty body may be labelled as compressed.
         if let Some(decoder) = self.decoder.take().filter(|_| self.taken > 0) {
-            self.pass(0, &decoder.finish()?, out)?;
+            self.write_decoded(0, &decoder.finish()?, out)?;
         }
         if let Some(rewriter) = self.rewriter {
             rewriter.finish(out);
@@ -77,7 +77,7 @@ impl DocumentFilter {
         Ok(())
     }
 
-    fn pass(
+    fn write_decoded(
         &mut self,
         taken: usize,
         decoded: &[u8],
@@ -97,7 +97,7 @@ impl DocumentFilter {
         let longest = self.taken.max(self.decoded).max(self.given);
         if longest > limit {
             Err(DocumentError::TooLong(limit))
-        } else if longest > FREE_BYTES.max(self.taken * MAX_GROWTH) {
+        } else if longest > RATIO_EXEMPT_BYTES.max(self.taken * MAX_COMPRESSION_RATIO) {
             Err(DocumentError::TooCompressed)
         } else if self.taken > 2 * self.decoded + MAX_PADDING_BYTES {
             Err(io::Error::other("it goes on without any content").into())

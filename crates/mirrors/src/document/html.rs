@@ -50,7 +50,7 @@ impl HtmlScanner {
         }
     }
 
-    pub(super) fn into_held(self) -> Vec<u8> {
+    pub(super) fn into_buffered(self) -> Vec<u8> {
         self.held
     }
 
@@ -69,7 +69,7 @@ impl HtmlScanner {
 
 /// Returns the value of the attribute `name` in `tag`, with HTML entities decoded.
 pub(crate) fn attribute<'a>(tag: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
-    value_of(&tag[find(tag, name)?])
+    value_of(&tag[find_value_range(tag, name)?])
 }
 
 /// Appends `tag` to `out`, replacing the value of the attribute `name` if `map` returns a new value.
@@ -79,7 +79,7 @@ pub(super) fn map_attribute(
     map: &dyn Fn(&str) -> Option<String>,
     out: &mut Vec<u8>,
 ) {
-    let mapped = find(tag, name).and_then(|at| {
+    let mapped = find_value_range(tag, name).and_then(|at| {
         let old = value_of(&tag[at.clone()])?;
         Some((map(&old).filter(|new| *new != old)?, at))
     });
@@ -92,7 +92,7 @@ pub(super) fn map_attribute(
 
 /// Returns the tag's attributes as `(lowercase name, value)` pairs. A missing value is returned as an empty string.
 pub(crate) fn attributes(tag: &[u8]) -> impl Iterator<Item = (String, Cow<'_, str>)> {
-    places(tag).filter_map(|(name, value)| {
+    attribute_ranges(tag).filter_map(|(name, value)| {
         Some((
             str::from_utf8(name).ok()?.to_ascii_lowercase(),
             value_of(&tag[value.unwrap_or_default()])?,
@@ -101,13 +101,13 @@ pub(crate) fn attributes(tag: &[u8]) -> impl Iterator<Item = (String, Cow<'_, st
 }
 
 /// Returns the byte range of the attribute's value within `tag`, including quotes.
-fn find(tag: &[u8], name: &str) -> Option<Range<usize>> {
-    places(tag)
+fn find_value_range(tag: &[u8], name: &str) -> Option<Range<usize>> {
+    attribute_ranges(tag)
         .find_map(|(found, value)| value.filter(|_| found.eq_ignore_ascii_case(name.as_bytes())))
 }
 
 /// Returns each attribute's name and the byte range of its value, if any.
-fn places(tag: &[u8]) -> impl Iterator<Item = (&[u8], Option<Range<usize>>)> {
+fn attribute_ranges(tag: &[u8]) -> impl Iterator<Item = (&[u8], Option<Range<usize>>)> {
     let until = move |from: usize, ends: &dyn Fn(u8) -> bool| {
         tag[from..].iter().position(|byte| ends(*byte)).map(|len| from + len)
     };
@@ -139,7 +139,8 @@ fn value_of(typed: &[u8]) -> Option<Cow<'_, str>> {
     let mut parts = text.split('&');
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let escape = part.split_once(';').and_then(|(name, rest)| Some((character(name)?, rest)));
+        let escape =
+            part.split_once(';').and_then(|(name, rest)| Some((decode_entity(name)?, rest)));
         let (first, rest) = escape.unwrap_or(('&', part));
         plain.push(first);
         plain.push_str(rest);
@@ -148,7 +149,7 @@ fn value_of(typed: &[u8]) -> Option<Cow<'_, str>> {
 }
 
 /// The character that `&NAME;` stands for.
-fn character(name: &str) -> Option<char> {
+fn decode_entity(name: &str) -> Option<char> {
     let Some(number) = name.strip_prefix('#') else {
         let named = [("amp", '&'), ("quot", '"'), ("apos", '\''), ("lt", '<'), ("gt", '>')];
         return named

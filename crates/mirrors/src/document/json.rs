@@ -57,18 +57,20 @@ impl JsonScanner {
             let (plain, rest) = bytes.split_at(plain.unwrap_or(bytes.len()));
             out.extend_from_slice(plain);
             let Some((byte, rest)) = rest.split_first() else { return };
-            self.take(*byte, map, out);
+            self.push_byte(*byte, map, out);
             bytes = rest;
         }
     }
 
-    pub(super) fn into_held(self) -> Vec<u8> {
+    pub(super) fn into_buffered(self) -> Vec<u8> {
         self.held
     }
 
-    fn take(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
+    fn push_byte(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
         match (self.state, byte) {
-            (State::InName | State::InValue | State::InOther, _) => self.in_string(byte, map, out),
+            (State::InName | State::InValue | State::InOther, _) => {
+                self.push_string_byte(byte, map, out)
+            }
             // Dropped, because any amount of it would have to be held.
             (State::BeforeColon, _) if byte.is_ascii_whitespace() => {}
             (State::BeforeColon, b':') => {
@@ -97,7 +99,12 @@ impl JsonScanner {
         }
     }
 
-    fn in_string(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
+    fn push_string_byte(
+        &mut self,
+        byte: u8,
+        map: &dyn Fn(&str) -> Option<String>,
+        out: &mut Vec<u8>,
+    ) {
         let is_end = byte == b'"' && !self.is_escaped;
         self.is_escaped = byte == b'\\' && !self.is_escaped;
         self.held.push(byte);

@@ -88,12 +88,12 @@ impl Rewriter {
     /// Ends the document, and appends any buffered bytes to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
         let held = match self.syntax {
-            Syntax::Json(members) => members.into_held(),
+            Syntax::Json(members) => members.into_buffered(),
             Syntax::List(mut entries) => {
                 entries.flush(out);
-                entries.members.into_held()
+                entries.members.into_buffered()
             }
-            Syntax::Html(tags) => tags.into_held(),
+            Syntax::Html(tags) => tags.into_buffered(),
         };
         out.extend(held);
     }

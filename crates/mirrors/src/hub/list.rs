@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::raw::lfs_pointer;
-use super::request::{ERROR_CODE, HubQuestion, HubRequest, NO_ENTRY};
+use super::request::{ENTRY_NOT_FOUND, ERROR_CODE_HEADER, HubQuestion, HubRequest};
 use crate::digest::{Algorithm, Digest};
 use crate::entry::{JsonFields, ServiceEntry};
-use crate::preset::decoded;
+use crate::preset::percent_decode;
 
 /// The name to which [`HIDE_XET`](crate::HIDE_XET) renames the `xetHash` field, so that clients ignore it.
 const HIDDEN_HASH: &str = "unusedHash";
@@ -111,7 +111,7 @@ impl<'a> ListSearch<'a> {
     /// Starts a search that answers `request`. `commit` is the commit that the request's revision resolves to.
     pub fn new(request: &'a HubRequest, commit: &'a str) -> Self {
         let path = match &request.question {
-            HubQuestion::File(path) => decoded(path).into_owned(),
+            HubQuestion::File(path) => percent_decode(path).into_owned(),
             HubQuestion::Tree { folder, .. } => folder.clone(),
             _ => String::new(),
         };
@@ -179,23 +179,23 @@ impl<'a> ListSearch<'a> {
 
     /// Processes one listing entry taken from an artifact record.
     pub(crate) fn add(&mut self, entry: ListEntry) {
-        drop(self.take(entry));
+        drop(self.process_entry(entry));
     }
 
-    fn take(&mut self, entry: ListEntry) -> serde_json::Result<()> {
+    fn process_entry(&mut self, entry: ListEntry) -> serde_json::Result<()> {
         let text = match &self.request.question {
             HubQuestion::File(_) if entry.is_file() && entry.path == self.path => {
                 self.file = Some(entry);
                 return Ok(());
             }
             HubQuestion::Info { has_blobs } if entry.is_file() => {
-                entry.sibling(self.siblings.remove(&entry.path), *has_blobs)
+                entry.to_sibling_json(self.siblings.remove(&entry.path), *has_blobs)
             }
             HubQuestion::Paths(paths) if paths.contains(&entry.path) => {
                 serde_json::to_string(&entry)?
             }
             HubQuestion::Tree { is_recursive, .. } => {
-                let Some(inner) = below(&entry.path, &self.path) else { return Ok(()) };
+                let Some(inner) = strip_folder(&entry.path, &self.path) else { return Ok(()) };
                 self.has_folder = true;
                 if !is_recursive && inner.contains('/') {
                     return Ok(());
@@ -213,24 +213,26 @@ impl<'a> ListSearch<'a> {
         let commit = json!(self.commit);
         let found = self.found.get(1..).unwrap_or_default();
         let mut response = match (&self.request.question, &self.file) {
-            (HubQuestion::File(_), Some(file)) => file.head(),
-            (HubQuestion::File(_), None) => absent(),
-            (HubQuestion::Tree { .. }, _) if !self.has_folder => absent(),
-            (HubQuestion::Tree { .. } | HubQuestion::Paths(_), _) => document(format!("[{found}]")),
+            (HubQuestion::File(_), Some(file)) => file.head_response(),
+            (HubQuestion::File(_), None) => not_found_response(),
+            (HubQuestion::Tree { .. }, _) if !self.has_folder => not_found_response(),
+            (HubQuestion::Tree { .. } | HubQuestion::Paths(_), _) => {
+                json_response(format!("[{found}]"))
+            }
             (HubQuestion::Info { .. }, _) => {
                 let mut fields = self.description;
                 fields.entry("id").or_insert(json!(self.request.repository.name));
                 fields.insert("sha".into(), commit);
                 let mut unclosed = Value::Object(fields).to_string();
                 unclosed.pop();
-                document(format!(r#"{unclosed},"siblings":[{found}]}}"#))
+                json_response(format!(r#"{unclosed},"siblings":[{found}]}}"#))
             }
             (HubQuestion::Refs, _) => {
                 let name = HubRequest::MAIN;
                 let main = json!({ "name": name, "ref": format!("refs/heads/{name}"), "targetCommit": commit });
                 let refs =
                     json!({ "branches": [main], "tags": [], "converts": [], "pullRequests": [] });
-                document(refs.to_string())
+                json_response(refs.to_string())
             }
         };
         HubRequest::set_commit(response.headers_mut(), self.commit);
@@ -250,7 +252,7 @@ impl<'de> Visitor<'de> for &mut ListSearch<'_> {
         while self.found.len() <= MAX_LIST_BYTES
             && let Some(entry) = entries.next_element()?
         {
-            self.take(entry).map_err(serde::de::Error::custom)?;
+            self.process_entry(entry).map_err(serde::de::Error::custom)?;
         }
         Ok(())
     }
@@ -286,7 +288,7 @@ impl ListEntry {
     }
 
     /// Returns the fields of this entry that are missing or different in `derived`. Empty if the two entries describe different content.
-    pub(crate) fn beyond(&self, derived: &Self) -> JsonFields {
+    pub(crate) fn fields_differing_from(&self, derived: &Self) -> JsonFields {
         if !self.has_content_of(derived) {
             return JsonFields::new();
         }
@@ -300,7 +302,7 @@ impl ListEntry {
     }
 
     /// Merges in the fields of the recorded `entry`, unless the result would describe different file content.
-    pub(crate) fn with(self, entry: Option<&ServiceEntry>) -> Self {
+    pub(crate) fn with_recorded_fields(self, entry: Option<&ServiceEntry>) -> Self {
         let Some(entry) = entry else { return self };
         let mut fields = self.fields();
         fields.extend(entry.fields());
@@ -345,7 +347,7 @@ impl ListEntry {
     }
 
     /// Formats the entry as an element of the `siblings` array in the repository metadata.
-    fn sibling(&self, stated: Option<Value>, has_blobs: bool) -> String {
+    fn to_sibling_json(&self, stated: Option<Value>, has_blobs: bool) -> String {
         let mut sibling = stated.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {
             sibling["size"] = json!(self.size);
@@ -358,7 +360,7 @@ impl ListEntry {
         sibling.to_string()
     }
 
-    fn head(&self) -> Response<String> {
+    fn head_response(&self) -> Response<String> {
         let mut response = Response::new(String::new());
         let fields = response.headers_mut();
         let digest = self.lfs.as_ref().map_or(&self.oid, |large| &large.oid);
@@ -373,20 +375,20 @@ impl ListEntry {
 }
 
 /// Returns a path relative to the given folder, or `None` if the path is outside the folder.
-fn below<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
+fn strip_folder<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
     if folder.is_empty() { Some(path) } else { path.strip_prefix(folder)?.strip_prefix('/') }
 }
 
-fn document(json: String) -> Response<String> {
+fn json_response(json: String) -> Response<String> {
     let mut response = Response::new(json);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-fn absent() -> Response<String> {
-    let mut response = document(r#"{"error":"Entry not found"}"#.to_owned());
+fn not_found_response() -> Response<String> {
+    let mut response = json_response(r#"{"error":"Entry not found"}"#.to_owned());
     *response.status_mut() = StatusCode::NOT_FOUND;
-    response.headers_mut().insert(ERROR_CODE, HeaderValue::from_static(NO_ENTRY));
+    response.headers_mut().insert(ERROR_CODE_HEADER, HeaderValue::from_static(ENTRY_NOT_FOUND));
     response.headers_mut().insert("x-error-message", HeaderValue::from_static("Entry not found"));
     response
 }

@@ -3,7 +3,7 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, Response};
 use sha1::{Digest as _, Sha1};
 
-use crate::hub_path::{COMMIT, below_kind, is_repository, revision_of_file};
+use crate::hub_path::{COMMIT_HEADER, is_repository, revision_of_file, split_kind};
 use crate::preset::{header, is_hex};
 
 /// Converts `[datasets/][OWNER/]NAME/raw/REVISION/FILE` to the corresponding `resolve/` path.
@@ -11,7 +11,7 @@ pub fn file_of_raw(path: &str) -> Option<String> {
     if !path.contains("/raw/") || revision_of_file(path).is_some() {
         return None;
     }
-    let (kind, rest, false) = below_kind(path)? else { return None };
+    let (kind, rest, false) = split_kind(path)? else { return None };
     let mut segments: Vec<_> = rest.split('/').collect();
     let action = match segments[..] {
         [_, _, "raw", _, _, ..] => 2,
@@ -40,8 +40,8 @@ pub fn raw_pointer(head: &HeaderMap) -> Option<Response<String>> {
         .header(CONTENT_TYPE, "text/plain; charset=utf-8")
         .header(CACHE_CONTROL, "no-store")
         .header(ETAG, format!("\"{id}\""));
-    if let Some(commit) = head.get(COMMIT) {
-        response = response.header(COMMIT, commit);
+    if let Some(commit) = head.get(COMMIT_HEADER) {
+        response = response.header(COMMIT_HEADER, commit);
     }
     response.body(pointer).ok()
 }

@@ -5,12 +5,12 @@ use http::header::LINK;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
-use crate::hub_path::{COMMIT, is_repository};
-use crate::preset::{Place, Preset, decoded, header, is_hex, uncached};
+use crate::hub_path::{COMMIT_HEADER, is_repository};
+use crate::preset::{Place, Preset, header, is_hex, no_store_response, percent_decode};
 
-pub(super) const ERROR_CODE: &str = "x-error-code";
+pub(super) const ERROR_CODE_HEADER: &str = "x-error-code";
 /// The `x-error-code` value for a missing file or folder in an accessible repository.
-pub(super) const NO_ENTRY: &str = "EntryNotFound";
+pub(super) const ENTRY_NOT_FOUND: &str = "EntryNotFound";
 const KINDS: [&str; 4] = ["models", "datasets", "spaces", "kernels"];
 
 /// A Hugging Face repository: a model, dataset, space or kernel. Its methods return paths relative to the mirror's path.
@@ -80,7 +80,7 @@ impl HubRequest {
             let (name, rest) = rest.split_at_checked(len)?;
             let (revision, question) = match rest {
                 [] if len == 2 && name.ends_with(&["refs"]) => return None,
-                _ if is_api => in_api(rest, place.query.as_deref().unwrap_or_default())?,
+                _ if is_api => parse_api_request(rest, place.query.as_deref().unwrap_or_default())?,
                 ["resolve", revision, file @ ..] if !file.is_empty() => {
                     (*revision, HubQuestion::File(file.join("/")))
                 }
@@ -95,13 +95,13 @@ impl HubRequest {
     /// Converts a repository's `/auth-check` path into a request for that repository's metadata. Returns `None` for other paths.
     pub fn of_auth_check(preset: &dyn Preset, path: &str) -> Option<Self> {
         let path = path.strip_suffix("/auth-check")?;
-        let request = Self::of(preset, &Place::of(path, None))?;
+        let request = Self::of(preset, &Place::from_path(path, None))?;
         (request.repository.api_path() == path).then_some(request)
     }
 
     /// The response to `auth-check` for a client that may read the files.
     pub fn access_granted() -> Response<String> {
-        uncached("text/plain; charset=utf-8", "OK".to_owned())
+        no_store_response("text/plain; charset=utf-8", "OK".to_owned())
     }
 
     /// Reinterprets a metadata request for `A/B` as a request for the repository `A`, because old repositories have no owner prefix.
@@ -125,7 +125,7 @@ impl HubRequest {
             serde_json::from_slice(body).map(|Sent { paths }| paths).or_else(single_path).ok()?
         } else {
             let values = parameters(str::from_utf8(body).ok()?, "paths");
-            values.map(|path| decoded(&path.replace('+', " ")).into_owned()).collect()
+            values.map(|path| percent_decode(&path.replace('+', " ")).into_owned()).collect()
         };
         Some(Self { question: HubQuestion::Paths(paths), ..self })
     }
@@ -137,25 +137,25 @@ impl HubRequest {
 
     /// Reads the commit hash from a file's `x-repo-commit` response header.
     pub fn commit_of(head: &HeaderMap) -> Option<&str> {
-        header(head, COMMIT).filter(|commit| is_hex(commit, 40))
+        header(head, COMMIT_HEADER).filter(|commit| is_hex(commit, 40))
     }
 
     /// Sets the `x-repo-commit` response header to `commit`.
     pub fn set_commit(head: &mut HeaderMap, commit: &str) {
         if let Ok(commit) = HeaderValue::from_str(commit) {
-            head.insert(COMMIT, commit);
+            head.insert(COMMIT_HEADER, commit);
         }
     }
 
     /// Whether the response is a 404 for a missing file or folder in an accessible repository. Other 404s may hide a private repository.
     pub fn is_absent(status: StatusCode, head: &HeaderMap) -> bool {
-        status == StatusCode::NOT_FOUND && header(head, ERROR_CODE) == Some(NO_ENTRY)
+        status == StatusCode::NOT_FOUND && header(head, ERROR_CODE_HEADER) == Some(ENTRY_NOT_FOUND)
     }
 
     /// Whether the hub's response means that the client may no longer list the repository's files. A `GatedRepo` error for an anonymous
     /// client does not count, because the listing of a gated repository is public.
     pub fn is_withdrawn(status: StatusCode, head: &HeaderMap, has_login: bool) -> bool {
-        match (status, header(head, ERROR_CODE)) {
+        match (status, header(head, ERROR_CODE_HEADER)) {
             (StatusCode::NOT_FOUND, code) => code == Some("RepoNotFound"),
             (StatusCode::UNAUTHORIZED, code) => has_login || code != Some("GatedRepo"),
             (status, _) => has_login && status == StatusCode::FORBIDDEN,
@@ -164,7 +164,7 @@ impl HubRequest {
 }
 
 /// Parses the API path segments after the repository name into the revision and the kind of request.
-fn in_api<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuestion)> {
+fn parse_api_request<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuestion)> {
     let is_set = |name| {
         parameters(query, name).any(|value| value == "1" || value.eq_ignore_ascii_case("true"))
     };
@@ -177,7 +177,7 @@ fn in_api<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuestion
         // Only the hub knows where its cursor points.
         ["tree", rest @ ..] if parameters(query, "cursor").next().is_none() => {
             let (revision, folder) = rest.split_first().unwrap_or((&HubRequest::MAIN, &[]));
-            let folder = decoded(&folder.join("/")).trim_matches('/').to_owned();
+            let folder = percent_decode(&folder.join("/")).trim_matches('/').to_owned();
             (*revision, HubQuestion::Tree { folder, is_recursive: is_set("recursive") })
         }
         _ => return None,
@@ -283,7 +283,7 @@ impl HubRepository {
             return is_hex(&sha, 40).then_some((sha, true));
         }
         let Refs { branches, tags, converts } = serde_json::from_slice(document).ok()?;
-        let revision = decoded(revision);
+        let revision = percent_decode(revision);
         let is_named = |pointer: &Pointer| {
             pointer.name == revision || pointer.full_name.as_deref() == Some(&revision)
         };

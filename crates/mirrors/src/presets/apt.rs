@@ -1,20 +1,20 @@
 //! The preset for Debian package repositories. apt itself verifies packages against the signed index.
 use crate::digest::{Algorithm, Digest};
-use crate::lookup::{Entry, Search, in_beginning, in_lines};
-use crate::preset::{About, Place, Preset, decoded, file_name, is_hex, parent};
+use crate::lookup::{Entry, Search, search_beginning, search_lines};
+use crate::preset::{About, Place, Preset, file_name, is_hex, parent, percent_decode};
 use crate::resource::{Class, Resource};
 use crate::subject::Subject;
 use crate::ties::{IndexMember, NodeDuty, PathTies};
 
 /// File extensions of binary and source packages.
-const PACKAGES: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
+const PACKAGE_EXTENSIONS: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
 /// File name prefixes of apt's index lists.
-const LISTS: [&str; 6] =
+const INDEX_PREFIXES: [&str; 6] =
     ["Packages", "Sources", "Contents-", "Translation-", "Components-", "Commands-"];
-const FORMS: [&str; 7] = [".xz", ".gz", ".zst", ".bz2", ".lzma", ".lz4", ""];
+const COMPRESSION_SUFFIXES: [&str; 7] = [".xz", ".gz", ".zst", ".bz2", ".lzma", ".lz4", ""];
 /// The single group name (see [`PathTies`]) that links all packages to all indexes, because a package's path does not say which suites list
 /// it.
-const POOL: &str = "";
+const POOL_FAMILY: &str = "";
 /// Maximum folder depth between a `Release` file and a file that it lists.
 const MAX_DEPTH: usize = 4;
 const MAX_MEMBERS: usize = 4096;
@@ -37,12 +37,13 @@ impl Preset for Apt {
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = decoded(&place.path);
+        let path = percent_decode(&place.path);
         let file = Some(file_name(&path)).filter(|file| is_package_file(file))?;
         let (package, rest) = file.split_once('_')?;
-        let marks = ["_", ".orig", ".debian.", ".tar.", ".diff."].into_iter().chain(PACKAGES);
+        let marks =
+            ["_", ".orig", ".debian.", ".tar.", ".diff."].into_iter().chain(PACKAGE_EXTENSIONS);
         let end = marks.filter_map(|mark| rest.find(mark)).min()?;
-        Some(Subject::of(package).at(&rest[..end]).with_file(file))
+        Some(Subject::for_repository(package).with_version(&rest[..end]).with_file(file))
     }
 
     fn is_of_service(&self, path: &str) -> bool {
@@ -52,7 +53,7 @@ impl Preset for Apt {
             .any(|start| name.starts_with(start));
         let is_key = matches!(name.rsplit('.').next(), Some("gpg" | "asc" | "key" | "pub"));
         let is_index = path.split('/').any(|folder| matches!(folder, "dists" | "by-hash"));
-        (is_list || is_key || is_index) && !PACKAGES.iter().any(|end| name.ends_with(end))
+        (is_list || is_key || is_index) && !PACKAGE_EXTENSIONS.iter().any(|end| name.ends_with(end))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
@@ -77,7 +78,8 @@ impl Preset for Apt {
             .nth(1)
             .is_some_and(|version| version.starts_with(|first: char| first.is_ascii_digit()));
         let is_package = is_source
-            || (is_in_pool || has_version) && PACKAGES.iter().any(|end| name.ends_with(end));
+            || (is_in_pool || has_version)
+                && PACKAGE_EXTENSIONS.iter().any(|end| name.ends_with(end));
         Some(if is_package { Resource::package() } else { Resource::changing_file() })
     }
 
@@ -85,24 +87,28 @@ impl Preset for Apt {
         if is_release(file_name(path)) {
             return ["InRelease", "Release"].map(|name| format!("{}{name}", parent(path))).into();
         }
-        let forms = |stem: &str| Vec::from(FORMS.map(|end| format!("{stem}{end}")));
+        let forms = |stem: &str| Vec::from(COMPRESSION_SUFFIXES.map(|end| format!("{stem}{end}")));
         if let Some((folder, _)) = path.split_once("/by-hash/") {
             let list = if file_name(folder) == "source" { "Sources" } else { "Packages" };
             return forms(&format!("{folder}/{list}"));
         }
-        let stem = [".diff/Index"].into_iter().chain(FORMS).find_map(|end| path.strip_suffix(end));
-        let is_list = |stem: &&str| LISTS.iter().any(|start| file_name(stem).starts_with(start));
+        let stem = [".diff/Index"]
+            .into_iter()
+            .chain(COMPRESSION_SUFFIXES)
+            .find_map(|end| path.strip_suffix(end));
+        let is_list =
+            |stem: &&str| INDEX_PREFIXES.iter().any(|start| file_name(stem).starts_with(start));
         stem.filter(is_list).map(forms).unwrap_or_default()
     }
 
     fn ties(&self, path: &str) -> Option<PathTies> {
         if self.classify(path, "")?.class == Class::Immutable {
-            return (!path.contains("/by-hash/")).then(|| PathTies::file(POOL));
+            return (!path.contains("/by-hash/")).then(|| PathTies::file(POOL_FAMILY));
         }
         let family = |folder: &str| format!("/{folder}");
         let name = file_name(path);
         if is_release(name) {
-            let describes = vec![POOL.to_owned(), family(parent(path)), path.to_owned()];
+            let describes = vec![POOL_FAMILY.to_owned(), family(parent(path)), path.to_owned()];
             return Some(PathTies {
                 describes,
                 duty: Some(NodeDuty::RenewMembers),
@@ -117,7 +123,7 @@ impl Preset for Apt {
         });
         let lists_packages = matches!(name.split('.').next(), Some("Packages" | "Sources"));
         Some(PathTies {
-            describes: lists_packages.then(|| POOL.to_owned()).into_iter().collect(),
+            describes: lists_packages.then(|| POOL_FAMILY.to_owned()).into_iter().collect(),
             belongs_to: folders.take(MAX_DEPTH + 1).map(family).collect(),
             duty: None,
         })
@@ -127,12 +133,13 @@ impl Preset for Apt {
         let name = file_name(index);
         if self.classify(path, "")?.class == Class::Immutable {
             let is_readable = matches!(name, "Packages" | "Packages.gz");
-            return is_readable.then(|| in_beginning(name != "Packages", in_packages(index, path)));
+            return is_readable
+                .then(|| search_beginning(name != "Packages", search_packages(index, path)));
         }
         let member = path.strip_prefix(parent(index)).filter(|member| *member != "Release.gpg")?;
-        let member = decoded(member).into_owned();
-        Some(in_lines(move |line| {
-            let (digest, _) = listed(line).filter(|(_, name)| *name == member)?;
+        let member = percent_decode(member).into_owned();
+        Some(search_lines(move |line| {
+            let (digest, _) = parse_release_line(line).filter(|(_, name)| *name == member)?;
             Some(Entry::new(None, Some(digest)))
         }))
     }
@@ -142,7 +149,7 @@ impl Preset for Apt {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(&byte);
             name.len() <= MAX_NAME_BYTES && name.bytes().all(is_allowed) && !name.contains("..")
         };
-        let lines = index.split(|byte| *byte == b'\n').filter_map(listed);
+        let lines = index.split(|byte| *byte == b'\n').filter_map(parse_release_line);
         let members = lines.filter(|(_, name)| is_plain(name) && !is_release(file_name(name)));
         let members = members.map(|(digest, name)| {
             let path = format!("{}{name}", parent(path));
@@ -160,7 +167,7 @@ fn is_release(name: &str) -> bool {
 }
 
 /// Parses a ` HASH SIZE NAME` line of a `Release` file into the SHA-256 and the file name.
-fn listed(line: &[u8]) -> Option<(Digest, &str)> {
+fn parse_release_line(line: &[u8]) -> Option<(Digest, &str)> {
     let mut words = std::str::from_utf8(line.strip_prefix(b" ")?).ok()?.split_ascii_whitespace();
     let digest = Digest::from_hex(Algorithm::Sha256, words.next()?)?;
     Some((digest, words.nth(1)?.trim_start_matches("./")))
@@ -168,12 +175,12 @@ fn listed(line: &[u8]) -> Option<(Digest, &str)> {
 
 /// Creates a search for a package's stanza in a `Packages` index. The `Filename` field is matched as a path suffix, because it is relative
 /// to a URL in apt's sources that the node does not know.
-fn in_packages(index: &str, path: &str) -> Box<dyn Search> {
-    let index = format!("/{}", decoded(index));
-    let path = format!("/{}", decoded(path));
+fn search_packages(index: &str, path: &str) -> Box<dyn Search> {
+    let index = format!("/{}", percent_decode(index));
+    let path = format!("/{}", percent_decode(path));
     let mut is_named = false;
     let mut digest = None;
-    in_lines(move |line| {
+    search_lines(move |line| {
         let value = |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
         if line.trim_ascii().is_empty() {
             is_named = false;
@@ -194,7 +201,7 @@ fn in_packages(index: &str, path: &str) -> Box<dyn Search> {
 
 /// Whether a file is a binary package, or a part of a source package.
 fn is_package_file(name: &str) -> bool {
-    PACKAGES.iter().any(|end| name.ends_with(end))
+    PACKAGE_EXTENSIONS.iter().any(|end| name.ends_with(end))
         || name.contains(".tar.")
         || name.contains(".diff.")
 }

@@ -1,11 +1,11 @@
 //! conda channels. No digest is checked, because the index that has them is too large to search for each package.
-use crate::preset::{About, Place, Preset, decoded, file_name, is_hex, parent};
+use crate::preset::{About, Place, Preset, file_name, is_hex, parent, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::PathTies;
 
 /// File name suffixes of conda's index formats, in the order in which clients try them.
-const FORMS: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz2", ".json"];
+const INDEX_SUFFIXES: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz2", ".json"];
 
 #[derive(Debug)]
 pub(super) struct Conda;
@@ -29,12 +29,13 @@ impl Preset for Conda {
 
     fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
         // A `.jlap` has only patches, so it stands in for no other form. Clients try it after the shards.
-        let mut forms = FORMS.into_iter().enumerate().chain([(0, ".jlap")]);
-        let asked = forms
-            .find_map(|(at, end)| Some((file_name(path).strip_suffix(end)?, &FORMS[at + 1..])));
+        let mut forms = INDEX_SUFFIXES.into_iter().enumerate().chain([(0, ".jlap")]);
+        let asked = forms.find_map(|(at, end)| {
+            Some((file_name(path).strip_suffix(end)?, &INDEX_SUFFIXES[at + 1..]))
+        });
         let later = match asked {
             Some((stem @ "current_repodata", ends)) => {
-                vec![(stem, ends), ("repodata", &FORMS[1..])]
+                vec![(stem, ends), ("repodata", &INDEX_SUFFIXES[1..])]
             }
             Some((stem, ends)) if stem.starts_with("repodata") => vec![(stem, ends)],
             _ => Vec::new(),
@@ -47,7 +48,7 @@ impl Preset for Conda {
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = decoded(&place.path);
+        let path = percent_decode(&place.path);
         let mut segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let file = segments.pop()?;
         let platform = segments.pop().unwrap_or_default();
@@ -59,8 +60,9 @@ impl Preset for Conda {
             ["t", _, channel @ ..] | channel => channel,
         };
         let channel = channel.split(|segment| *segment == "label").next()?;
-        let subject = Subject::of([channel, &[package]].concat().join("/").to_ascii_lowercase());
-        Some(subject.at(version).with_file(format!("{platform}/{file}")))
+        let subject =
+            Subject::for_repository([channel, &[package]].concat().join("/").to_ascii_lowercase());
+        Some(subject.with_version(version).with_file(format!("{platform}/{file}")))
     }
 
     fn short_name<'a>(&self, repository: &'a str) -> Option<&'a str> {

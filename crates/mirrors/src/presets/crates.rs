@@ -5,15 +5,15 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{Entry, Lookup, Search, in_document, in_lines};
-use crate::preset::{About, Place, Preset, decoded};
+use crate::lookup::{Entry, Lookup, Search, search_document, search_lines};
+use crate::preset::{About, Place, Preset, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::{NodeDuty, PathTies};
 
 const CONFIG: &str = "config.json";
 /// The mirror-relative path prefix for crate downloads. Cargo appends `/NAME/VERSION/download`.
-const DOWNLOADS: &str = "-/crates";
+const DOWNLOAD_PREFIX: &str = "-/crates";
 /// Maximum length in bytes of a crate name or version. Together with the limit on the `dl` template, this bounds the length of a download
 /// URL.
 const MAX_WORD_BYTES: usize = 256;
@@ -58,10 +58,12 @@ impl Preset for Crates {
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let named = |name| self.repository_named(name).map(Subject::of);
-        if let Some((name, version)) = download(&place.path) {
-            let subject = Subject::of(self.repository_named(&name)?);
-            return Some(subject.with_file(format!("{name}-{version}.crate")).at(version));
+        let named = |name| self.repository_named(name).map(Subject::for_repository);
+        if let Some((name, version)) = parse_download_path(&place.path) {
+            let subject = Subject::for_repository(self.repository_named(&name)?);
+            return Some(
+                subject.with_file(format!("{name}-{version}.crate")).with_version(version),
+            );
         }
         match place.path.split('/').collect::<Vec<_>>()[..] {
             ["api", "v1", "crates", "new"] | [] => None,
@@ -86,8 +88,8 @@ impl Preset for Crates {
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         if path == CONFIG {
-            Some(Resource::index(Some(Rewrite::Fixed("dl", DOWNLOADS))))
-        } else if download(path).is_some() {
+            Some(Resource::index(Some(Rewrite::Fixed("dl", DOWNLOAD_PREFIX))))
+        } else if parse_download_path(path).is_some() {
             Some(Resource { is_located_by_index: true, ..Resource::package() })
         } else {
             let name = path.rsplit('/').next().filter(|name| is_name(name))?;
@@ -96,14 +98,14 @@ impl Preset for Crates {
     }
 
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
-        let Some((name, version)) = download(path) else { return Vec::new() };
+        let Some((name, version)) = parse_download_path(path) else { return Vec::new() };
         let index = index_path(&name);
-        let checksum = in_index(version.clone());
-        let link = in_document(move |bytes, found| {
+        let checksum = search_index(version.clone());
+        let link = search_document(move |bytes, found| {
             let Config { dl, needs_login } = serde_json::from_slice(bytes).ok()?;
             let dl = Some(dl).filter(|dl| dl.len() <= MAX_TEMPLATE_BYTES)?;
             Some(Entry {
-                link: Some(link(&dl, &name, &version, found.digest.as_ref()?)),
+                link: Some(build_download_url(&dl, &name, &version, found.digest.as_ref()?)),
                 digest: None,
                 needs_login: needs_login == Some(true),
             })
@@ -115,7 +117,7 @@ impl Preset for Crates {
     }
 
     fn ties(&self, path: &str) -> Option<PathTies> {
-        Some(match download(path) {
+        Some(match parse_download_path(path) {
             Some((name, _)) => PathTies::file(index_path(&name)),
             None if path == CONFIG => {
                 PathTies { duty: Some(NodeDuty::StateLogin), ..PathTies::default() }
@@ -125,7 +127,7 @@ impl Preset for Crates {
     }
 
     fn search_in(&self, _index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
-        download(path).map(|(_, version)| in_index(version))
+        parse_download_path(path).map(|(_, version)| search_index(version))
     }
 
     fn with_login(&self, document: &[u8], is_required: bool) -> Option<String> {
@@ -138,8 +140,8 @@ impl Preset for Crates {
 }
 
 /// Finds the checksum of a version in the index file of its crate.
-fn in_index(version: String) -> Box<dyn Search> {
-    in_lines(move |line| {
+fn search_index(version: String) -> Box<dyn Search> {
+    search_lines(move |line| {
         memchr::memmem::find(line, version.as_bytes())?;
         let release: Release = serde_json::from_slice(line).ok()?;
         let digest = Digest::from_hex(Algorithm::Sha256, &release.cksum);
@@ -148,10 +150,10 @@ fn in_index(version: String) -> Box<dyn Search> {
 }
 
 /// Parses `-/crates/NAME/VERSION/download` into the crate name and version.
-fn download(path: &str) -> Option<(String, String)> {
-    let rest = path.strip_prefix(DOWNLOADS)?.strip_prefix('/')?.strip_suffix("/download")?;
+fn parse_download_path(path: &str) -> Option<(String, String)> {
+    let rest = path.strip_prefix(DOWNLOAD_PREFIX)?.strip_prefix('/')?.strip_suffix("/download")?;
     let (name, version) = rest.split_once('/')?;
-    let version = decoded(version);
+    let version = percent_decode(version);
     let is_version = version.len() <= MAX_WORD_BYTES
         && version.starts_with(|first: char| first.is_ascii_digit())
         && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte));
@@ -164,7 +166,7 @@ fn is_name(text: &str) -> bool {
 }
 
 /// Returns a crate's directory prefix in the index, such as `se/rd` for `serde`.
-fn prefix(name: &str) -> String {
+fn index_prefix(name: &str) -> String {
     match name.len() {
         len @ ..=2 => len.to_string(),
         3 => format!("3/{}", &name[..1]),
@@ -173,16 +175,16 @@ fn prefix(name: &str) -> String {
 }
 
 fn index_path(name: &str) -> String {
-    format!("{}/{name}", prefix(name)).to_ascii_lowercase()
+    format!("{}/{name}", index_prefix(name)).to_ascii_lowercase()
 }
 
 /// Builds a download URL by expanding the placeholders in the registry's `dl` template, as cargo does.
-fn link(template: &str, name: &str, version: &str, digest: &Digest) -> String {
+fn build_download_url(template: &str, name: &str, version: &str, digest: &Digest) -> String {
     let markers = [
         ("{crate}", name.to_owned()),
         ("{version}", version.to_owned()),
-        ("{prefix}", prefix(name)),
-        ("{lowerprefix}", prefix(name).to_ascii_lowercase()),
+        ("{prefix}", index_prefix(name)),
+        ("{lowerprefix}", index_prefix(name).to_ascii_lowercase()),
         ("{sha256-checksum}", digest.hex()),
     ];
     if !markers.iter().any(|(marker, _)| template.contains(marker)) {

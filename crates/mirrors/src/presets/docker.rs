@@ -9,17 +9,18 @@ use serde_json::json;
 
 use crate::digest::{Algorithm, Digest};
 use crate::preset::{
-    About, Client, Origin, Place, Preset, Service, decoded, file_name, folder, header, host_in,
+    About, Client, Origin, Place, Preset, Service, file_name, header, parse_host, percent_decode,
+    with_trailing_slash,
 };
 use crate::resource::{Class, Form, Resource};
 use crate::subject::Subject;
 
 const HUB: &str = "registry-1.docker.io";
 /// The host names that refer to Docker Hub.
-const DEFAULT_NAMES: [&str; 3] = ["docker.io", "index.docker.io", HUB];
+const DOCKER_HUB_HOSTS: [&str; 3] = ["docker.io", "index.docker.io", HUB];
 /// The `Accept` header for upstream manifest requests. It lists all manifest types, whatever the client accepts, because registries vary
 /// their response by `Accept` without declaring that in `Vary`.
-const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
+const ACCEPT_MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 pub(crate) const OLLAMA: &str = "registry.ollama.ai";
 const ANONYMOUS: &str = "anonymous";
@@ -54,7 +55,7 @@ impl Preset for Docker {
     }
 
     fn base(&self, origin_path: &str) -> String {
-        let path = folder(origin_path);
+        let path = with_trailing_slash(origin_path);
         if path.contains("/v2/") { path } else { path + "v2/" }
     }
 
@@ -67,17 +68,17 @@ impl Preset for Docker {
             .into_iter()
             .flat_map(|query| query.split('&'))
             .partition(|parameter| parameter.starts_with("ns="));
-        let (host, path) = match (namespaces.first(), named_registry(path)) {
+        let (host, path) = match (namespaces.first(), split_registry_host(path)) {
             (Some(named), _) => {
-                (Some(decoded(&named["ns=".len()..]).to_ascii_lowercase()), path.to_owned())
+                (Some(percent_decode(&named["ns=".len()..]).to_ascii_lowercase()), path.to_owned())
             }
             (None, Some((host, rest))) => (Some(host), rest),
             (None, None) => (None, path.to_owned()),
         };
-        let host = host.filter(|host| host != origin.host && !DEFAULT_NAMES.contains(&&**host));
+        let host = host.filter(|host| host != origin.host && !DOCKER_HUB_HOSTS.contains(&&**host));
         let is_official = host.is_none()
             && origin.host == HUB
-            && endpoint(&path).is_some_and(|(name, ..)| !name.contains('/'));
+            && parse_endpoint(&path).is_some_and(|(name, ..)| !name.contains('/'));
         Place {
             host,
             path: if is_official { format!("library/{path}") } else { path },
@@ -94,7 +95,7 @@ impl Preset for Docker {
         // The owners on Docker Hub have no dot.
         let may_be_name = origin.host != HUB && namespace(query).is_none();
         let place = Place { host: None, path: path.to_owned(), query: query.map(str::to_owned) };
-        (may_be_name && endpoint(path).is_some()).then_some(place)
+        (may_be_name && parse_endpoint(path).is_some()).then_some(place)
     }
 
     fn path_on(&self, host: &str, path: &str) -> String {
@@ -108,7 +109,8 @@ impl Preset for Docker {
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
         // The origin may be a mirror of Docker Hub.
-        let name = endpoint(&place.path).map(|(name, ..)| name).filter(|name| !name.contains('/'));
+        let name =
+            parse_endpoint(&place.path).map(|(name, ..)| name).filter(|name| !name.contains('/'));
         name.filter(|_| place.host.is_none())
             .map(|name| format!("library/{name}"))
             .into_iter()
@@ -116,22 +118,22 @@ impl Preset for Docker {
     }
 
     fn refusal(&self, _path: &str, why: &str) -> Response<String> {
-        error(StatusCode::FORBIDDEN, "", why)
+        error_response(StatusCode::FORBIDDEN, "", why)
     }
 
     fn absence(&self, path: &str, why: &str) -> Response<String> {
-        error(StatusCode::NOT_FOUND, action_of(path), why)
+        error_response(StatusCode::NOT_FOUND, action_of(path), why)
     }
 
     fn name_at_origin<'a>(&self, typed: &'a str, origin: Origin<'_>) -> Option<&'a str> {
         let (host, name) = typed.split_once('/')?;
-        let mut known = DEFAULT_NAMES.into_iter().chain([origin.host]);
+        let mut known = DOCKER_HUB_HOSTS.into_iter().chain([origin.host]);
         known.any(|known| known.eq_ignore_ascii_case(host)).then_some(name)
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
-        let (name, action, reference) = endpoint(path)?;
-        let digest = digest_in(&decoded(reference));
+        let (name, action, reference) = parse_endpoint(path)?;
+        let digest = parse_digest(&percent_decode(reference));
         let resource = match (action, digest) {
             ("blobs" | "manifests", digest @ Some(_)) => {
                 Resource { digest, ..Resource::new(Class::Immutable, Form::Blob) }
@@ -141,7 +143,7 @@ impl Preset for Docker {
             _ => return None,
         };
         Some(Resource {
-            accept: if action == "manifests" { MANIFESTS } else { Resource::ANY },
+            accept: if action == "manifests" { ACCEPT_MANIFESTS } else { Resource::ANY },
             scope: Some(format!("repository:{name}:pull")),
             ..resource
         })
@@ -149,18 +151,18 @@ impl Preset for Docker {
 
     fn repository<'a>(&self, path: &'a str) -> Option<&'a str> {
         let path = path.split('?').next()?;
-        endpoint(path).map(|(name, ..)| &path[..=name.len()])
+        parse_endpoint(path).map(|(name, ..)| &path[..=name.len()])
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let (name, action, reference) = endpoint(&place.path)?;
+        let (name, action, reference) = parse_endpoint(&place.path)?;
         let subject = match &place.host {
-            Some(host) => Subject::of(format!("{host}/{name}")),
-            None => Subject::of(name),
+            Some(host) => Subject::for_repository(format!("{host}/{name}")),
+            None => Subject::for_repository(name),
         };
         Some(match action {
-            "manifests" => subject.at(decoded(reference)),
-            "blobs" => subject.with_file(decoded(reference)),
+            "manifests" => subject.with_version(percent_decode(reference)),
+            "blobs" => subject.with_file(percent_decode(reference)),
             _ => subject,
         })
     }
@@ -174,11 +176,11 @@ impl Preset for Docker {
     }
 
     fn repository_named(&self, typed: &str) -> Option<String> {
-        let named = typed.split_once('/').and_then(|(host, path)| Some((host_in(host)?, path)));
+        let named = typed.split_once('/').and_then(|(host, path)| Some((parse_host(host)?, path)));
         let (host, path) = named.map_or((None, typed), |(host, path)| (Some(host), path));
         let is_host = |host: &String| host.split(':').all(is_name_word);
         let is_name = host.iter().all(is_host) && path.split('/').all(is_name_word);
-        let host = host.filter(|host| !DEFAULT_NAMES.contains(&&**host));
+        let host = host.filter(|host| !DOCKER_HUB_HOSTS.contains(&&**host));
         is_name.then(|| host.map_or_else(|| path.to_owned(), |host| format!("{host}/{path}")))
     }
 
@@ -194,7 +196,7 @@ impl Preset for Docker {
         let is_short_digest = typed.strip_prefix("sha256:").is_some_and(|digits| {
             (7..40).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
         });
-        is_name_word(typed) || digest_in(typed).is_some() || is_short_digest
+        is_name_word(typed) || parse_digest(typed).is_some() || is_short_digest
     }
 
     fn default_version(&self) -> Option<&'static str> {
@@ -214,11 +216,11 @@ impl Preset for Docker {
         // The digest of a signed manifest of schema 1 leaves out the signatures.
         let is_signed = header(headers, "content-type")
             .is_some_and(|media_type| media_type.contains("+prettyjws"));
-        digest_in(header(headers, "docker-content-digest")?).filter(|_| !is_signed)
+        parse_digest(header(headers, "docker-content-digest")?).filter(|_| !is_signed)
     }
 
     fn lasting_path(&self, path: &str, digest: &Digest) -> Option<String> {
-        endpoint(path).map(|(name, action, _)| format!("{name}/{action}/{digest}"))
+        parse_endpoint(path).map(|(name, action, _)| format!("{name}/{action}/{digest}"))
     }
 
     fn answer(&self, client: &Client<'_>) -> Option<Response<String>> {
@@ -226,14 +228,16 @@ impl Preset for Docker {
         let has_login = client.authorization.is_some() || client.has_node_token;
         Some(match client.path {
             // After a 404 for `POST`, containerd asks with `GET`.
-            "token" if is_read => token(client),
-            "token" => error(StatusCode::NOT_FOUND, "", "ask for a token with GET"),
-            _ if !is_read => error(StatusCode::METHOD_NOT_ALLOWED, "", "a mirror takes no pushes"),
-            "" if has_login => reply(StatusCode::OK, "{}".to_owned()),
-            "" => error(StatusCode::UNAUTHORIZED, "", "ask for a token"),
-            path if endpoint(path).is_none() && named_registry(path).is_none() => {
+            "token" if is_read => token_response(client),
+            "token" => error_response(StatusCode::NOT_FOUND, "", "ask for a token with GET"),
+            _ if !is_read => {
+                error_response(StatusCode::METHOD_NOT_ALLOWED, "", "a mirror takes no pushes")
+            }
+            "" if has_login => json_response(StatusCode::OK, "{}".to_owned()),
+            "" => error_response(StatusCode::UNAUTHORIZED, "", "ask for a token"),
+            path if parse_endpoint(path).is_none() && split_registry_host(path).is_none() => {
                 let message = "a mirror only serves manifests, blobs and tags";
-                error(StatusCode::NOT_FOUND, action_of(path), message)
+                error_response(StatusCode::NOT_FOUND, action_of(path), message)
             }
             _ => return None,
         })
@@ -241,7 +245,7 @@ impl Preset for Docker {
 
     fn unknown_host(&self, host: &str) -> Option<Response<String>> {
         let message = format!("this mirror does not serve {host}; add it to allow_hosts");
-        Some(error(StatusCode::NOT_FOUND, "tags", &message))
+        Some(error_response(StatusCode::NOT_FOUND, "tags", &message))
     }
 
     fn credentials(&self, client: &Client<'_>) -> Option<HeaderValue> {
@@ -272,14 +276,14 @@ impl Preset for Docker {
         }
         let action = action_of(client.path);
         if let Some(named) = namespace(client.target.split_once('?').map(|(_, query)| query)) {
-            set(HeaderName::from_static("oci-namespace"), &decoded(named));
+            set(HeaderName::from_static("oci-namespace"), &percent_decode(named));
         }
         // Ollama asks for its ranges there, and fails without it.
         if status.is_success() && action == "blobs" {
             set(LOCATION, client.target);
         }
         // A registry leaves it out of a redirect, and its storage does not know it.
-        if let Some(digest) = digest_in(&decoded(file_name(client.path)))
+        if let Some(digest) = parse_digest(&percent_decode(file_name(client.path)))
             && status.is_success()
             && action != "referrers"
         {
@@ -295,13 +299,13 @@ impl Preset for Docker {
         let is_bare = header(headers, "content-length").is_none_or(|len| len == "0");
         (!action.is_empty() && is_bare).then(|| {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            error(status, action, message).into_body()
+            error_response(status, action, message).into_body()
         })
     }
 }
 
 /// Parses a registry API path into `(repository, action, reference)`, such as `("alpine", "manifests", "latest")`.
-fn endpoint(path: &str) -> Option<(&str, &str, &str)> {
+fn parse_endpoint(path: &str) -> Option<(&str, &str, &str)> {
     let (rest, reference) = path.rsplit_once('/')?;
     let (name, action) = rest.rsplit_once('/')?;
     let is_word = |word: &str| {
@@ -309,7 +313,7 @@ fn endpoint(path: &str) -> Option<(&str, &str, &str)> {
             && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     };
     let is_known = match action {
-        "blobs" | "referrers" => digest_in(&decoded(reference)).is_some(),
+        "blobs" | "referrers" => parse_digest(&percent_decode(reference)).is_some(),
         "manifests" => !reference.is_empty(),
         _ => (action, reference) == ("tags", "list"),
     };
@@ -333,21 +337,21 @@ fn namespace(query: Option<&str>) -> Option<&str> {
 }
 
 /// If the first segment of `path` is a registry host, returns that host and the path on that registry.
-fn named_registry(path: &str) -> Option<(String, String)> {
+fn split_registry_host(path: &str) -> Option<(String, String)> {
     let (first, rest) = path.split_once('/')?;
     let (host, path) = match first.strip_prefix('_') {
         Some(packed) => {
             let (host, owner) = packed.split_once("__").unwrap_or((packed, "library"));
-            (unpacked_host(host), format!("{owner}/{rest}"))
+            (decode_host(host), format!("{owner}/{rest}"))
         }
-        None => (host_in(first)?, rest.to_owned()),
+        None => (parse_host(first)?, rest.to_owned()),
     };
-    (endpoint(rest).is_some() && endpoint(&path).is_some()).then_some((host, path))
+    (parse_endpoint(rest).is_some() && parse_endpoint(&path).is_some()).then_some((host, path))
 }
 
 /// Decodes the `HOST` part of `_HOST__OWNER`, such as `example_com-5000` to `example.com:5000`. Ollama needs this encoding because its
 /// names allow only one segment, without dots or colons. No OCI name starts with `_`.
-fn unpacked_host(packed: &str) -> String {
+fn decode_host(packed: &str) -> String {
     let host = packed.to_ascii_lowercase().replace('_', ".");
     match host.rsplit_once('-') {
         _ if host == "ollama" => OLLAMA.to_owned(),
@@ -356,7 +360,7 @@ fn unpacked_host(packed: &str) -> String {
     }
 }
 
-fn digest_in(text: &str) -> Option<Digest> {
+fn parse_digest(text: &str) -> Option<Digest> {
     let digest = text.parse::<Digest>().ok()?;
     matches!(digest.algorithm(), Algorithm::Sha256 | Algorithm::Sha512).then_some(digest)
 }
@@ -365,16 +369,16 @@ fn is_basic(value: &HeaderValue) -> bool {
     value.as_bytes().get(..6).is_some_and(|start| start.eq_ignore_ascii_case(b"basic "))
 }
 
-fn token(client: &Client<'_>) -> Response<String> {
+fn token_response(client: &Client<'_>) -> Response<String> {
     let basic = client.authorization.filter(|value| is_basic(value));
     let token =
         basic.map_or(ANONYMOUS.to_owned(), |basic| BASE64URL_NOPAD.encode(basic.as_bytes()));
     let document = json!({ "token": token, "access_token": token, "expires_in": 86400 });
-    reply(StatusCode::OK, document.to_string())
+    json_response(StatusCode::OK, document.to_string())
 }
 
 /// Builds a JSON error response, with the OCI error code that matches `status` and `action`.
-fn error(status: StatusCode, action: &str, message: &str) -> Response<String> {
+fn error_response(status: StatusCode, action: &str, message: &str) -> Response<String> {
     let code = match (status.as_u16(), action) {
         (401, _) => "UNAUTHORIZED",
         (403, _) => "DENIED",
@@ -385,10 +389,10 @@ fn error(status: StatusCode, action: &str, message: &str) -> Response<String> {
         (500.., _) => "UNAVAILABLE",
         _ => "UNSUPPORTED",
     };
-    reply(status, json!({ "errors": [{ "code": code, "message": message }] }).to_string())
+    json_response(status, json!({ "errors": [{ "code": code, "message": message }] }).to_string())
 }
 
-fn reply(status: StatusCode, json: String) -> Response<String> {
+fn json_response(status: StatusCode, json: String) -> Response<String> {
     let mut response = Response::new(json);
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

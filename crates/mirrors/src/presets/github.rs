@@ -1,11 +1,11 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
 use crate::hub_path::is_name;
-use crate::preset::{About, Place, Preset, Service, decoded};
+use crate::preset::{About, Place, Preset, Service, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
 
 /// First path segments that are not owner names, because GitHub serves files of any repository under them.
-const NO_OWNERS: [&str; 7] =
+const NON_OWNER_SEGMENTS: [&str; 7] =
     ["_codeload", "api", "codeload", "media", "raw", "repos", "repositories"];
 
 #[derive(Debug)]
@@ -37,24 +37,26 @@ impl Preset for GitHub {
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = decoded(&place.path);
+        let path = percent_decode(&place.path);
         let [owner, name, ref rest @ ..] = path.split('/').collect::<Vec<_>>()[..] else {
             return None;
         };
         let name = format!("{owner}/{}", name.strip_suffix(".git").unwrap_or(name));
-        let subject = Subject::of(self.repository_named(&name)?.to_ascii_lowercase());
+        let subject = Subject::for_repository(self.repository_named(&name)?.to_ascii_lowercase());
         Some(match rest {
             ["releases", "download", tag @ .., file] if !tag.is_empty() => {
-                subject.at(tag.join("/")).with_file(*file)
+                subject.with_version(tag.join("/")).with_file(*file)
             }
-            ["releases", "latest", "download", file] => subject.at("latest").with_file(*file),
+            ["releases", "latest", "download", file] => {
+                subject.with_version("latest").with_file(*file)
+            }
             ["archive", reference @ .., file] => {
                 let stem = file.trim_end_matches(".zip").trim_end_matches(".tar.gz");
                 let folders = reference
                     .strip_prefix(&["refs", "tags"])
                     .or(reference.strip_prefix(&["refs", "heads"]));
                 subject
-                    .at([folders.unwrap_or(reference), &[stem]].concat().join("/"))
+                    .with_version([folders.unwrap_or(reference), &[stem]].concat().join("/"))
                     .with_file(rest.join("/"))
             }
             _ => subject,
@@ -65,7 +67,7 @@ impl Preset for GitHub {
         let words: Vec<_> = typed.split('/').collect();
         let is_name = words.len() <= 2
             && words.iter().all(|word| is_name(word) && !matches!(*word, "." | ".."))
-            && !NO_OWNERS.iter().any(|reserved| words[0].eq_ignore_ascii_case(reserved));
+            && !NON_OWNER_SEGMENTS.iter().any(|reserved| words[0].eq_ignore_ascii_case(reserved));
         is_name.then(|| typed.to_owned())
     }
 

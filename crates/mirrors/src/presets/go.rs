@@ -1,5 +1,5 @@
 //! Go module proxies, with the checksum database that they pass on. go checks the unpacked files itself.
-use crate::preset::{About, Place, Preset, decoded};
+use crate::preset::{About, Place, Preset, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
 
@@ -28,13 +28,13 @@ impl Preset for Go {
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = with_capitals(&decoded(&place.path));
+        let path = unescape_module_path(&percent_decode(&place.path));
         let latest = || Some((path.strip_suffix("/@latest")?, ""));
         let (module, name) = path.split_once("/@v/").or_else(latest)?;
-        let subject = Subject::of(self.repository_named(module)?);
+        let subject = Subject::for_repository(self.repository_named(module)?);
         Some(match name.rsplit_once('.') {
-            Some((version, "zip")) => subject.at(version).with_file(name),
-            Some((version, _)) => subject.at(version),
+            Some((version, "zip")) => subject.with_version(version).with_file(name),
+            Some((version, _)) => subject.with_version(version),
             None => subject,
         })
     }
@@ -60,7 +60,7 @@ impl Preset for Go {
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
-        let path = decoded(path);
+        let path = percent_decode(path);
         if let Some(rest) = path.strip_prefix("sumdb/") {
             return match rest.split('/').nth(1)? {
                 "tile" if !rest.contains(".p/") => Some(Resource::package()),
@@ -96,7 +96,7 @@ fn is_canonical(version: &str) -> bool {
 }
 
 /// Decodes Go's module path escaping, in which `!a` stands for `A`.
-fn with_capitals(path: &str) -> String {
+fn unescape_module_path(path: &str) -> String {
     let mut parts = path.split('!');
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for mut chars in parts.map(str::chars) {

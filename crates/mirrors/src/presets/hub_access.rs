@@ -2,7 +2,7 @@
 use http::Response;
 use serde_json::json;
 
-use crate::hub_path::below_kind;
+use crate::hub_path::split_kind;
 use crate::preset::forbidden;
 
 /// Endpoint names that can follow the name of an ownerless repository. They make a path ambiguous, because `NAME/ACTION` looks like
@@ -10,13 +10,13 @@ use crate::preset::forbidden;
 const ACTIONS: &str = "archive blame blob commit commits compare croissant git-receive-pack git-upload-pack head info media objects \
                        parquet paths-info raw refs resolve revision tree treesize viewer";
 /// API endpoints for accounts, searches and lists, which serve no repository files.
-const OF_SERVICE: &str = "agent-harnesses collections daily_papers datasets-tags-by-type models-tags-by-type organizations papers \
+const GENERAL_ENDPOINTS: &str = "agent-harnesses collections daily_papers datasets-tags-by-type models-tags-by-type organizations papers \
                           quicksearch repos telemetry trending users validate-yaml whoami whoami-v2";
 
 /// Returns the repositories that the hub might resolve `path` to, for checking against access rules. For example, `a/tree/main` may refer
 /// to `a` or to `a/tree`.
 pub(super) fn other_repositories(path: &str) -> Vec<String> {
-    let Some((kind, rest, _)) = below_kind(path.strip_prefix("models/").unwrap_or(path)) else {
+    let Some((kind, rest, _)) = split_kind(path.strip_prefix("models/").unwrap_or(path)) else {
         return Vec::new();
     };
     let mut segments = rest.split('/').map(|segment| segment.trim_end_matches(".git"));
@@ -27,11 +27,11 @@ pub(super) fn other_repositories(path: &str) -> Vec<String> {
 }
 
 /// Whether `path` is a general hub endpoint that serves no repository files, such as search or `whoami`.
-pub(super) fn is_of_service(path: &str) -> bool {
+pub(super) fn is_general_endpoint(path: &str) -> bool {
     let Some(rest) = path.strip_prefix("api/") else { return path.is_empty() };
     let first = rest.split('/').next().unwrap_or_default();
     matches!(rest.trim_end_matches('/'), "models" | "datasets" | "spaces" | "kernels")
-        || OF_SERVICE.split(' ').any(|known| known == first)
+        || GENERAL_ENDPOINTS.split(' ').any(|known| known == first)
 }
 
 /// Builds a 403 response with the message `why`, in a format that Git, Git LFS or the hub client displays.

@@ -1,11 +1,11 @@
 //! Determines which Hugging Face repository a write request modifies.
 
 /// The repository endpoints that modify branches, tags or access rights. Other `POST` requests are read-only or only prepare an upload.
-const WRITES: [&str; 7] =
+const WRITE_ENDPOINTS: [&str; 7] =
     ["branch", "commit", "discussions", "lfs-files", "settings", "super-squash", "tag"];
 
 /// Returns the path prefixes whose cached responses a write to `path` may have made stale. An empty prefix covers the whole mirror.
-pub(super) fn changed_by(path: &str) -> Vec<String> {
+pub(super) fn invalidated_prefixes(path: &str) -> Vec<String> {
     let segments: Vec<_> = path.split('/').collect();
     match segments[..] {
         // Only the body names the repository that is created, moved or deleted.
@@ -13,7 +13,7 @@ pub(super) fn changed_by(path: &str) -> Vec<String> {
         // Old repositories have no owner.
         ["api", kind, ref rest @ ..] => [1, 2]
             .into_iter()
-            .filter(|len| rest.get(*len).is_some_and(|action| WRITES.contains(action)))
+            .filter(|len| rest.get(*len).is_some_and(|action| WRITE_ENDPOINTS.contains(action)))
             .flat_map(|len| prefixes(kind, &rest[..len]))
             .collect(),
         [kind @ ("datasets" | "spaces" | "kernels"), ref name @ .., "git-receive-pack"] => {

@@ -6,11 +6,13 @@ use serde_json::json;
 use crate::digest::{Algorithm, Digest};
 use crate::hub::file_of_raw;
 use crate::hub_path::{
-    BOUND, COMMIT, below_kind, bound, in_api, is_name, is_repository, revision_of_file,
+    COMMIT_HEADER, COMMIT_QUERY, is_name, is_repository, parse_api_path, pin_to_commit,
+    revision_of_file, split_kind,
 };
 use crate::lfs::LfsObject;
 use crate::preset::{
-    About, Client, Origin, Place, Preset, Service, decoded, header, is_hex, uncached,
+    About, Client, Origin, Place, Preset, Service, header, is_hex, no_store_response,
+    percent_decode,
 };
 use crate::resource::{Class, Form, Resource};
 use crate::subject::Subject;
@@ -18,7 +20,7 @@ use crate::xet::{HIDE_XET, XET_FOLDER};
 
 /// Repository API endpoints that must not be cached as repository metadata. Old repositories have no owner, so without this list
 /// `NAME/settings` would be mistaken for `OWNER/NAME`.
-const NOT_CONTENT: [&str; 9] = [
+const UNCACHEABLE_ENDPOINTS: [&str; 9] = [
     "auth-check",
     "discussions",
     "jwt",
@@ -31,7 +33,7 @@ const NOT_CONTENT: [&str; 9] = [
 ];
 
 /// The fallback `x-error-message` for a hub error that has no message.
-const HUB_FAILS: HeaderValue = HeaderValue::from_static(
+const HUB_ERROR_MESSAGE: HeaderValue = HeaderValue::from_static(
     "the hub failed to answer, and the mirror has nothing stored for this request; try again later",
 );
 
@@ -47,7 +49,7 @@ impl Preset for HuggingFace {
             service: Service::Public { origin: "https://huggingface.co", hosts: &[] },
             has_large_files: true,
             kept_headers: &[
-                COMMIT,
+                COMMIT_HEADER,
                 "x-linked-etag",
                 "x-linked-size",
                 "x-error-code",
@@ -67,7 +69,7 @@ impl Preset for HuggingFace {
 
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
         // `?download=true` only changes how browsers treat the file.
-        Place::of(path, query.filter(|_| revision_of_file(path).is_none()))
+        Place::from_path(path, query.filter(|_| revision_of_file(path).is_none()))
     }
 
     fn repository<'a>(&self, path: &'a str) -> Option<&'a str> {
@@ -79,7 +81,7 @@ impl Preset for HuggingFace {
     }
 
     fn is_of_service(&self, path: &str) -> bool {
-        super::hub_access::is_of_service(path)
+        super::hub_access::is_general_endpoint(path)
     }
 
     fn refusal(&self, path: &str, why: &str) -> Response<String> {
@@ -95,7 +97,7 @@ impl Preset for HuggingFace {
         let auth = json!({ "type": "access_token", "accessToken": token });
         let account =
             json!({ "type": "user", "name": user, "fullname": user, "orgs": [], "auth": auth });
-        Some(uncached("application/json", account.to_string()))
+        Some(no_store_response("application/json", account.to_string()))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
@@ -107,20 +109,22 @@ impl Preset for HuggingFace {
             let digest = Digest::from_hex(Algorithm::Sha256, &object.oid);
             return Some(Resource { digest, ..Resource::new(Class::Immutable, Form::Blob) });
         }
-        let (may_lack_owner, rest) = in_api(path)?;
+        let (may_lack_owner, rest) = parse_api_path(path)?;
         // Only what describes content: other endpoints hand out tokens or settings, which `credentials_file` must not open to all.
         let is_listing = match rest[..] {
             [owner, name, "revision" | "tree" | "commits", _, ..] | [owner, name, "refs"] => {
                 is_name(owner) && is_name(name) && !is_token_endpoint(name)
             }
             [owner, name] | [owner, name, "tree"] => {
-                is_name(owner) && is_name(name) && !(may_lack_owner && is_endpoint(name))
+                is_name(owner)
+                    && is_name(name)
+                    && !(may_lack_owner && is_uncacheable_endpoint(name))
             }
             _ if !may_lack_owner => false,
             [name] => is_name(name),
             // The same path is an endpoint of a repository that is called `tree`.
             [name, "revision" | "tree", revision, ..] => {
-                is_name(name) && !is_endpoint(&decoded(revision))
+                is_name(name) && !is_uncacheable_endpoint(&percent_decode(revision))
             }
             _ => false,
         };
@@ -128,7 +132,7 @@ impl Preset for HuggingFace {
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let (kind, rest, is_api) = below_kind(&place.path)?;
+        let (kind, rest, is_api) = split_kind(&place.path)?;
         let mut segments = rest.splitn(5, '/');
         let [first, second, third, fourth] = [(); 4].map(|()| segments.next());
         let first = first?;
@@ -139,7 +143,7 @@ impl Preset for HuggingFace {
             (Some(_), _) if !matches!(kind, "" | "datasets/") => true,
             (Some(second), third) if is_api => {
                 let is_own = matches!(second, "revision" | "tree" | "paths-info" | "refs");
-                !(is_own || is_endpoint(second))
+                !(is_own || is_uncacheable_endpoint(second))
                     || third.is_some_and(|segment| {
                         matches!(segment, "revision" | "tree" | "paths-info" | "refs")
                     })
@@ -147,19 +151,20 @@ impl Preset for HuggingFace {
             (Some(second), third) => second != "resolve" || third == Some("resolve"),
         };
         let end = first.len() + second.filter(|_| has_owner).map_or(0, |segment| 1 + segment.len());
-        let name = decoded(rest[..end].strip_suffix(".git").unwrap_or(&rest[..end]));
+        let name = percent_decode(rest[..end].strip_suffix(".git").unwrap_or(&rest[..end]));
         let mut repository = [kind, &name].concat();
         repository.make_ascii_lowercase();
-        let subject = Some(repository).filter(|name| is_repository(name)).map(Subject::of)?;
+        let subject =
+            Some(repository).filter(|name| is_repository(name)).map(Subject::for_repository)?;
         let (action, revision) = if has_owner { (third, fourth) } else { (second, third) };
         let (Some(action), Some(revision)) = (action, revision) else { return Some(subject) };
         let file = rest.get(end + action.len() + revision.len() + "///".len()..);
         Some(match (action, file) {
             ("resolve", Some(file)) if !is_api => {
-                subject.at(decoded(revision)).with_file(decoded(file))
+                subject.with_version(percent_decode(revision)).with_file(percent_decode(file))
             }
             ("revision" | "tree" | "paths-info" | "commits", _) if is_api => {
-                subject.at(decoded(revision))
+                subject.with_version(percent_decode(revision))
             }
             _ => subject,
         })
@@ -182,7 +187,7 @@ impl Preset for HuggingFace {
     }
 
     fn is_query(&self, path: &str) -> bool {
-        in_api(path).is_some_and(|(may_lack_owner, rest)| match rest[..] {
+        parse_api_path(path).is_some_and(|(may_lack_owner, rest)| match rest[..] {
             [owner, name, "paths-info", _] => is_name(owner) && is_name(name),
             // The same path is an endpoint of a repository that is called `paths-info`.
             [name, "paths-info", revision] => {
@@ -201,7 +206,7 @@ impl Preset for HuggingFace {
         {
             return Some(format!("{repository}/{rest}"));
         }
-        let rest = in_api(path).and(path.strip_prefix("api/"))?;
+        let rest = parse_api_path(path).and(path.strip_prefix("api/"))?;
         Some(format!("{}/", rest.strip_prefix("models/").unwrap_or(rest)))
     }
 
@@ -210,7 +215,7 @@ impl Preset for HuggingFace {
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
-        super::hub_writes::changed_by(path)
+        super::hub_writes::invalidated_prefixes(path)
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
@@ -221,11 +226,11 @@ impl Preset for HuggingFace {
     }
 
     fn versioned_path(&self, path: &str, headers: &HeaderMap) -> Option<String> {
-        at_commit(path, header(headers, COMMIT)?)
+        path_at_commit(path, header(headers, COMMIT_HEADER)?)
     }
 
     fn bound_path(&self, client: &Client<'_>) -> Option<String> {
-        at_commit(client.path, client.target.split_once(BOUND)?.1)
+        path_at_commit(client.path, client.target.split_once(COMMIT_QUERY)?.1)
     }
 
     fn answer(&self, client: &Client<'_>) -> Option<Response<String>> {
@@ -236,7 +241,7 @@ impl Preset for HuggingFace {
 
     fn finish(&self, client: &Client<'_>, head: &mut Response<()>) -> Option<String> {
         if head.status().is_server_error() || head.status() == StatusCode::TOO_MANY_REQUESTS {
-            head.headers_mut().entry("x-error-message").or_insert(HUB_FAILS);
+            head.headers_mut().entry("x-error-message").or_insert(HUB_ERROR_MESSAGE);
         }
         let is_found = client.method == Method::HEAD && head.status().is_success();
         let headers = head.headers_mut();
@@ -250,14 +255,14 @@ impl Preset for HuggingFace {
 /// Builds the `Location` header for a `HEAD` of a file on a branch. The URL is pinned to the current commit, and the Python client
 /// downloads from it.
 fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue> {
-    let commit = header(headers, COMMIT)?;
-    at_commit(client.path, commit)?;
+    let commit = header(headers, COMMIT_HEADER)?;
+    path_at_commit(client.path, commit)?;
     let path = client.target.split('?').next()?;
-    format!("{}{}", client.node, bound(path, Some(commit))).try_into().ok()
+    format!("{}{}", client.node, pin_to_commit(path, Some(commit))).try_into().ok()
 }
 
 /// Replaces the branch or tag in a file's `resolve/` path with `commit`.
-fn at_commit(path: &str, commit: &str) -> Option<String> {
+fn path_at_commit(path: &str, commit: &str) -> Option<String> {
     let revision =
         revision_of_file(path).filter(|revision| !is_hex(revision, 40) && is_hex(commit, 40))?;
     let moved = path.replacen(&format!("/resolve/{revision}/"), &format!("/resolve/{commit}/"), 1);
@@ -266,10 +271,10 @@ fn at_commit(path: &str, commit: &str) -> Option<String> {
 
 /// Whether the first segment of `text` is an uncacheable API endpoint, such as `settings` or `xet-read-token`. The comparison ignores case,
 /// because the hub may do so too.
-fn is_endpoint(text: &str) -> bool {
+fn is_uncacheable_endpoint(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let first = text.split('/').next().unwrap_or_default();
-    NOT_CONTENT.contains(&first) || is_token_endpoint(first)
+    UNCACHEABLE_ENDPOINTS.contains(&first) || is_token_endpoint(first)
 }
 
 fn is_token_endpoint(name: &str) -> bool {

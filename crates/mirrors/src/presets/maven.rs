@@ -4,14 +4,14 @@ use http::HeaderMap;
 use sha2::Digest as _;
 
 use crate::digest::{Algorithm, Digest};
-use crate::lookup::{Entry, Lookup, in_document};
-use crate::preset::{About, Place, Preset, decoded, file_name, header, parent};
+use crate::lookup::{Entry, Lookup, search_document};
+use crate::preset::{About, Place, Preset, file_name, header, parent, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::{NodeDuty, PathTies};
 
 /// The extensions of checksum and signature files, which have no checksum files of their own.
-const CHECKS: [&str; 5] = ["sha1", "md5", "sha256", "sha512", "asc"];
+const SIDECAR_EXTENSIONS: [&str; 5] = ["sha1", "md5", "sha256", "sha512", "asc"];
 const METADATA: &str = "maven-metadata.xml";
 
 #[derive(Debug)]
@@ -42,13 +42,13 @@ impl Preset for Maven {
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = decoded(&place.path);
+        let path = percent_decode(&place.path);
         let (folder, name) = path.rsplit_once('/').filter(|_| !self.is_of_service(&path))?;
         let (folder, version) =
             folder.rsplit_once('/').filter(|(_, version)| !version.is_empty())?;
-        let subject = Subject::of(coordinates(folder)?).at(version);
+        let subject = Subject::for_repository(coordinates(folder)?).with_version(version);
         let (_, end) = name.rsplit_once('.')?;
-        Some(if CHECKS.contains(&end) { subject } else { subject.with_file(name) })
+        Some(if SIDECAR_EXTENSIONS.contains(&end) { subject } else { subject.with_file(name) })
     }
 
     fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
@@ -67,7 +67,7 @@ impl Preset for Maven {
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
         // A path does not tell the metadata of an artifact from that of a group.
-        let path = decoded(&place.path);
+        let path = percent_decode(&place.path);
         let folder = path.rsplit_once('/').filter(|(_, name)| name.starts_with(METADATA));
         folder.and_then(|(folder, _)| coordinates(folder)).into_iter().collect()
     }
@@ -91,10 +91,12 @@ impl Preset for Maven {
 
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
         // The checksum of a file that changes may be that of another version.
-        if !is_released(path) || path.rsplit('.').next().is_some_and(|end| CHECKS.contains(&end)) {
+        if !is_released(path)
+            || path.rsplit('.').next().is_some_and(|end| SIDECAR_EXTENSIONS.contains(&end))
+        {
             return Vec::new();
         }
-        let search = in_document(|bytes, _| {
+        let search = search_document(|bytes, _| {
             // The name of the file may stand before or after the digits.
             let mut words = std::str::from_utf8(bytes).ok()?.split_whitespace();
             let digest = words.find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word));
@@ -107,7 +109,8 @@ impl Preset for Maven {
         if is_released(path) {
             return None;
         }
-        let Some((checked, end)) = path.rsplit_once('.').filter(|(_, end)| CHECKS.contains(end))
+        let Some((checked, end)) =
+            path.rsplit_once('.').filter(|(_, end)| SIDECAR_EXTENSIONS.contains(end))
         else {
             return Some(PathTies::index(path));
         };
@@ -151,7 +154,7 @@ impl Preset for Maven {
 /// Whether `path` is a file of a fixed release (`GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`). False for snapshots and for aliases such as
 /// `[RELEASE]`.
 fn is_released(path: &str) -> bool {
-    let path = decoded(path).to_ascii_lowercase();
+    let path = percent_decode(path).to_ascii_lowercase();
     let mut segments = path.rsplit('/');
     let (Some(name), Some(version)) = (segments.next(), segments.next()) else { return false };
     !matches!(version, "" | "latest" | "release")

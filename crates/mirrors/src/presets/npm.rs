@@ -4,18 +4,19 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{Entry, Lookup, Search, around, in_document};
+use crate::lookup::{Entry, Lookup, Search, search_around, search_document};
 use crate::preset::{
-    About, Origin, Place, Preset, decoded, file_name, forbidden, is_hex, uncached,
+    About, Origin, Place, Preset, file_name, forbidden, is_hex, no_store_response, percent_decode,
 };
 use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::PathTies;
 
 const DIST: &[u8] = b"\"dist\"";
-const FULL: &str = "application/json";
-const SHORT_TYPE: &str = "application/vnd.npm.install-v1+json";
-const SHORT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
+const ACCEPT_FULL: &str = "application/json";
+const ABBREVIATED_TYPE: &str = "application/vnd.npm.install-v1+json";
+const ACCEPT_ABBREVIATED: &str =
+    "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
 
 #[derive(Debug)]
 pub(super) struct Npm;
@@ -51,12 +52,12 @@ impl Preset for Npm {
         // `npm deprecate` and the like send this document back, so it must be current and not rewritten. The empty path is passed on.
         let is_for_change =
             query.is_some_and(|query| query.split('&').any(|parameter| parameter == "write=true"));
-        Place::of(if is_for_change { "" } else { path }, query)
+        Place::from_path(if is_for_change { "" } else { path }, query)
     }
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
         // A registry finds the package at the beginning of the path, and the subject of a tarball is at its end.
-        let path = decoded(&place.path);
+        let path = percent_decode(&place.path);
         let first = Some(package_of(&path)).filter(|name| place.host.is_none() && is_package(name));
         first.map(str::to_owned).into_iter().collect()
     }
@@ -71,21 +72,22 @@ impl Preset for Npm {
     }
 
     fn refusal(&self, _path: &str, why: &str) -> Response<String> {
-        forbidden(FULL, serde_json::json!({ "error": why }).to_string())
+        forbidden(ACCEPT_FULL, serde_json::json!({ "error": why }).to_string())
     }
 
     fn whoami(&self, path: &str, user: &str) -> Option<Response<String>> {
-        (path == "-/whoami")
-            .then(|| uncached(FULL, serde_json::json!({ "username": user }).to_string()))
+        (path == "-/whoami").then(|| {
+            no_store_response(ACCEPT_FULL, serde_json::json!({ "username": user }).to_string())
+        })
     }
 
     fn ping(&self, path: &str) -> Option<Response<String>> {
-        (path == "-/ping").then(|| uncached(FULL, "{}".to_owned()))
+        (path == "-/ping").then(|| no_store_response(ACCEPT_FULL, "{}".to_owned()))
     }
 
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {
-        let path = decoded(path);
-        if tarball(&path).is_some() || is_named_by_hash(&path) {
+        let path = percent_decode(path);
+        if parse_tarball_path(&path).is_some() || is_named_by_hash(&path) {
             return Some(Resource::package());
         }
         let segments = path.split('/').count() - usize::from(path.starts_with('@'));
@@ -93,24 +95,36 @@ impl Preset for Npm {
         let is_document = matches!(segments, 1 | 2)
             && !path.starts_with(['_', '.'])
             && path.split('/').all(|segment| !matches!(segment, "" | "-"));
-        is_document.then(|| document(if accept.contains(SHORT_TYPE) { SHORT } else { FULL }))
+        is_document.then(|| {
+            document_resource(if accept.contains(ABBREVIATED_TYPE) {
+                ACCEPT_ABBREVIATED
+            } else {
+                ACCEPT_FULL
+            })
+        })
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = decoded(&place.path);
-        if let Some((name, version)) = tarball(&path) {
-            return Some(Subject::of(name).at(version).with_file(file_name(&path)));
+        let path = percent_decode(&place.path);
+        if let Some((name, version)) = parse_tarball_path(&path) {
+            return Some(
+                Subject::for_repository(name).with_version(version).with_file(file_name(&path)),
+            );
         }
         if let Some(rest) = path.strip_prefix("download/").filter(|_| is_named_by_hash(&path)) {
             let version = rest.rsplit('/').nth(1)?;
-            return Some(Subject::of(package_of(rest)).at(version).with_file(file_name(rest)));
+            return Some(
+                Subject::for_repository(package_of(rest))
+                    .with_version(version)
+                    .with_file(file_name(rest)),
+            );
         }
         let named = path.strip_prefix("-/package/").unwrap_or(&path);
         let package = Some(package_of(named)).filter(|name| is_package(name))?;
         let version = named[package.len()..].strip_prefix('/');
         let is_version = |segment: &&str| segment.starts_with(|first: char| first.is_ascii_digit());
         let version = version.filter(is_version).map(str::to_owned);
-        Some(Subject { version, ..Subject::of(package) })
+        Some(Subject { version, ..Subject::for_repository(package) })
     }
 
     fn repository_named(&self, typed: &str) -> Option<String> {
@@ -120,29 +134,31 @@ impl Preset for Npm {
     fn other_form(&self, form: &str) -> Option<&'static str> {
         // The short form lacks only what an installation does not need.
         match form {
-            SHORT => Some(FULL),
-            FULL => Some(SHORT),
+            ACCEPT_ABBREVIATED => Some(ACCEPT_FULL),
+            ACCEPT_FULL => Some(ACCEPT_ABBREVIATED),
             _ => None,
         }
     }
 
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
-        let Some((name, version)) = tarball(&decoded(path)) else { return Vec::new() };
+        let Some((name, version)) = parse_tarball_path(&percent_decode(path)) else {
+            return Vec::new();
+        };
         let package = name.replace('/', "%2f");
-        let in_version = in_document(|bytes, _| {
+        let in_version = search_document(|bytes, _| {
             Some(serde_json::from_slice::<Version>(bytes).ok()?.dist.into())
         });
         vec![
             Lookup {
                 path: format!("{package}/{version}"),
-                resource: document(FULL),
+                resource: document_resource(ACCEPT_FULL),
                 search: in_version,
             },
             // Some registries have no document for a version.
             Lookup {
                 path: package,
-                resource: document(SHORT),
-                search: in_package(&name, &version),
+                resource: document_resource(ACCEPT_ABBREVIATED),
+                search: search_package(&name, &version),
             },
         ]
     }
@@ -157,18 +173,18 @@ impl Preset for Npm {
     }
 
     fn ties(&self, path: &str) -> Option<PathTies> {
-        match tarball(path) {
+        match parse_tarball_path(path) {
             Some((name, _)) => Some(PathTies::file(name)),
             None => (!is_named_by_hash(path)).then(|| PathTies::index(package_of(path))),
         }
     }
 
     fn search_in(&self, _index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
-        tarball(path).map(|(name, version)| in_package(&name, &version))
+        parse_tarball_path(path).map(|(name, version)| search_package(&name, &version))
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
-        let path = decoded(path);
+        let path = percent_decode(path);
         // The other endpoints below `-/` are logins and queries, such as that of `npm audit`.
         let named = Some(path.strip_prefix("-/package/").unwrap_or(&path));
         let named = named.filter(|named| !named.starts_with(['-', '_']));
@@ -194,9 +210,9 @@ fn is_package(name: &str) -> bool {
 }
 
 /// Creates a search for the tarball URL and digest of `version` in the package's metadata document.
-fn in_package(name: &str, version: &str) -> Box<dyn Search> {
+fn search_package(name: &str, version: &str) -> Box<dyn Search> {
     let file = format!("/{}-{version}.tgz", file_name(name));
-    around(file.clone(), move |bytes, at| {
+    search_around(file.clone(), move |bytes, at| {
         let start = memchr::memmem::rfind(&bytes[..at], DIST)? + DIST.len();
         let value = bytes[start..].trim_ascii_start().strip_prefix(b":")?;
         let dist: Dist = serde_json::Deserializer::from_slice(value).into_iter().next()?.ok()?;
@@ -214,7 +230,7 @@ impl From<Dist> for Entry {
     }
 }
 
-fn document(accept: &'static str) -> Resource {
+fn document_resource(accept: &'static str) -> Resource {
     Resource { accept, ..Resource::index(Some(Rewrite::Urls("tarball"))) }
 }
 
@@ -225,7 +241,7 @@ fn is_named_by_hash(path: &str) -> bool {
 }
 
 /// Parses a tarball path, `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`, into the package name and version.
-fn tarball(path: &str) -> Option<(String, String)> {
+fn parse_tarball_path(path: &str) -> Option<(String, String)> {
     let (before, file) = path.rsplit_once("/-/")?;
     let mut segments = before.rsplit('/');
     let bare = segments.next()?;

@@ -6,7 +6,9 @@ use crate::document::Rewrite;
 use crate::document::elements::JsonElements;
 use crate::document::html::{HtmlPiece, HtmlScanner, attribute};
 use crate::lookup::{Entry, Lookup, Search};
-use crate::preset::{About, Origin, Place, Preset, decoded, file_name, folder, parent};
+use crate::preset::{
+    About, Origin, Place, Preset, file_name, parent, percent_decode, with_trailing_slash,
+};
 use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::PathTies;
@@ -16,10 +18,11 @@ const JSON_TYPES: [&str; 2] =
     ["application/vnd.pypi.simple.v1+json", "application/vnd.pypi.simple.latest+json"];
 /// The `Accept` header for requesting a project page as JSON. It allows HTML as a fallback, because some indexes serve only HTML, and
 /// clients that request JSON can read both.
-const JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
-const ARCHIVES: [&str; 7] = [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
+const ACCEPT_JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
+const ARCHIVE_EXTENSIONS: [&str; 7] =
+    [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
 /// The suffix appended to an archive's file name to get its metadata file (PEP 658).
-const METADATA: &str = ".metadata";
+const METADATA_SUFFIX: &str = ".metadata";
 /// The group name (see [`PathTies`]) for `--find-links` pages, which may link to files of any project.
 const ANY_PROJECT: &str = "";
 
@@ -50,21 +53,21 @@ impl Preset for PyPi {
     }
 
     fn base(&self, origin_path: &str) -> String {
-        folder(index_folder(origin_path).map_or(origin_path, |(parent, _)| parent))
+        with_trailing_slash(split_index_path(origin_path).map_or(origin_path, |(parent, _)| parent))
     }
 
     fn locate(&self, path: &str, query: Option<&str>, origin: Origin<'_>) -> Place {
-        match path.strip_prefix("simple/").zip(index_folder(origin.path)) {
-            Some((rest, (_, folder))) => Place::of(&format!("{folder}/{rest}"), query),
-            None => Place::of(path, query),
+        match path.strip_prefix("simple/").zip(split_index_path(origin.path)) {
+            Some((rest, (_, folder))) => Place::from_path(&format!("{folder}/{rest}"), query),
+            None => Place::from_path(path, query),
         }
     }
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
-        let path = decoded(&place.path);
-        let mut names = projects(file_name(&path));
+        let path = percent_decode(&place.path);
+        let mut names = candidate_projects(file_name(&path));
         if let [.., "simple" | "+simple", folder, _] = path.split('/').collect::<Vec<_>>()[..] {
-            names.extend(normal_name(folder));
+            names.extend(normalize_name(folder));
         }
         names
     }
@@ -81,9 +84,11 @@ impl Preset for PyPi {
                     Digest::from_hex(Algorithm::Blake2b256, &[first, second, rest].concat());
                 Some(Resource { digest, ..Resource::package() })
             }
-            [.., name] if is_archive(name.trim_end_matches(METADATA)) => Some(Resource::package()),
+            [.., name] if is_archive(name.trim_end_matches(METADATA_SUFFIX)) => {
+                Some(Resource::package())
+            }
             [""] | [_, ""] | [.., "simple" | "+simple", _] | [.., "simple" | "+simple", _, ""] => {
-                Some(page(form_for(accept)))
+                Some(page_resource(upstream_accept(accept)))
             }
             // The clients of this API do not resolve links.
             ["pypi", _, "json"] | ["pypi", _, _, "json"] => Some(Resource {
@@ -92,20 +97,24 @@ impl Preset for PyPi {
             }),
             // An index in any folder, or a page for `--find-links`.
             [.., name] if name.is_empty() || is_link_page(name) => {
-                Some(Resource { is_guessed: true, ..page(form_for(accept)) })
+                Some(Resource { is_guessed: true, ..page_resource(upstream_accept(accept)) })
             }
             _ => None,
         }
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = decoded(&place.path);
+        let path = percent_decode(&place.path);
         let name = file_name(&path);
-        if let Some((project, version)) = release(name.trim_end_matches(METADATA)) {
-            let file = (!name.ends_with(METADATA)).then(|| name.to_owned());
-            return Some(Subject { file, ..Subject::of(project).at(version) });
+        if let Some((project, version)) = parse_archive_name(name.trim_end_matches(METADATA_SUFFIX))
+        {
+            let file = (!name.ends_with(METADATA_SUFFIX)).then(|| name.to_owned());
+            return Some(Subject {
+                file,
+                ..Subject::for_repository(project).with_version(version)
+            });
         }
-        let project = |name| normal_name(name).map(Subject::of);
+        let project = |name| normalize_name(name).map(Subject::for_repository);
         let mut segments: Vec<_> = path.split('/').collect();
         // A static server has the page of a folder under these names too.
         if let Some(last @ &mut ("index.html" | "index.htm")) = segments.last_mut() {
@@ -117,7 +126,7 @@ impl Preset for PyPi {
             return project(folder);
         }
         match segments[..] {
-            ["pypi", name, version, "json"] => Some(project(name)?.at(version)),
+            ["pypi", name, version, "json"] => Some(project(name)?.with_version(version)),
             [.., "simple" | "+simple", ""] => None,
             ["pypi", name, "json"] | [.., "simple" | "+simple", name] | [.., name, ""] => {
                 project(name)
@@ -132,13 +141,13 @@ impl Preset for PyPi {
     }
 
     fn repository_named(&self, typed: &str) -> Option<String> {
-        normal_name(typed)
+        normalize_name(typed)
     }
 
     fn other_form(&self, form: &str) -> Option<&'static str> {
         match form {
-            HTML => Some(JSON),
-            JSON => Some(HTML),
+            HTML => Some(ACCEPT_JSON),
+            ACCEPT_JSON => Some(HTML),
             _ => None,
         }
     }
@@ -149,22 +158,24 @@ impl Preset for PyPi {
     }
 
     fn lookups(&self, path: &str, wanted: &str) -> Vec<Lookup> {
-        let projects = projects(&decoded(file_name(path)));
+        let projects = candidate_projects(&percent_decode(file_name(path)));
         // Some indexes have their pages at the top.
         let pages = ["simple/", ""]
             .into_iter()
             .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
         let search = || Box::new(InPage::new(wanted));
-        pages.map(|path| Lookup { path, resource: page(JSON), search: search() }).collect()
+        pages
+            .map(|path| Lookup { path, resource: page_resource(ACCEPT_JSON), search: search() })
+            .collect()
     }
 
     fn identity(&self, path: &str) -> Option<String> {
         let (before, name) = path.strip_suffix('/').unwrap_or(path).rsplit_once('/')?;
         let is_page = matches!(file_name(before), "simple" | "+simple")
             && name.ends_with(|last: char| last.is_ascii_alphanumeric())
-            && !is_archive(name.trim_end_matches(METADATA))
+            && !is_archive(name.trim_end_matches(METADATA_SUFFIX))
             && !is_link_page(name);
-        let normal = format!("{before}/{}/", normal_name(name).filter(|_| is_page)?);
+        let normal = format!("{before}/{}/", normalize_name(name).filter(|_| is_page)?);
         (normal != path).then_some(normal)
     }
 
@@ -178,12 +189,13 @@ impl Preset for PyPi {
         if is_link_page(name) {
             return Some(PathTies::index(ANY_PROJECT));
         }
-        let family =
-            |folder: &str| normal_name(file_name(folder.trim_end_matches('/'))).unwrap_or_default();
-        if !is_archive(name.trim_end_matches(METADATA)) {
+        let family = |folder: &str| {
+            normalize_name(file_name(folder.trim_end_matches('/'))).unwrap_or_default()
+        };
+        if !is_archive(name.trim_end_matches(METADATA_SUFFIX)) {
             return (name != "json").then(|| PathTies::index(family(path)));
         }
-        let mut belongs_to = projects(&decoded(name));
+        let mut belongs_to = candidate_projects(&percent_decode(name));
         // The listing of a folder is a page for `--find-links` too.
         belongs_to.extend([family(parent(path)), ANY_PROJECT.to_owned()]);
         Some(PathTies { belongs_to, ..PathTies::default() })
@@ -194,31 +206,31 @@ impl Preset for PyPi {
     }
 }
 
-fn form_for(accept: &str) -> &'static str {
-    if JSON_TYPES.iter().any(|json| accept.contains(json)) { JSON } else { HTML }
+fn upstream_accept(accept: &str) -> &'static str {
+    if JSON_TYPES.iter().any(|json| accept.contains(json)) { ACCEPT_JSON } else { HTML }
 }
 
 fn is_link_page(name: &str) -> bool {
     [".html", ".htm"].iter().any(|end| name.ends_with(end))
 }
 
-fn page(accept: &'static str) -> Resource {
+fn page_resource(accept: &'static str) -> Resource {
     Resource { accept, ..Resource::index(Some(Rewrite::Paths("url"))) }
 }
 
 /// Splits an index path into its parent and its last segment, which must be `simple` or devpi's `+simple`.
-fn index_folder(origin_path: &str) -> Option<(&str, &str)> {
+fn split_index_path(origin_path: &str) -> Option<(&str, &str)> {
     let split = origin_path.trim_end_matches('/').rsplit_once('/');
     split.filter(|(_, last)| matches!(*last, "simple" | "+simple"))
 }
 
 fn is_archive(name: &str) -> bool {
-    ARCHIVES.iter().any(|end| name.ends_with(end))
+    ARCHIVE_EXTENSIONS.iter().any(|end| name.ends_with(end))
 }
 
 /// Returns the normalized project names that `file` may belong to. The name of an old source archive can be ambiguous.
-fn projects(file: &str) -> Vec<String> {
-    let file = file.trim_end_matches(METADATA);
+fn candidate_projects(file: &str) -> Vec<String> {
+    let file = file.trim_end_matches(METADATA_SUFFIX);
     let mut dashes = file.match_indices('-').map(|(at, _)| at);
     let is_before_digit =
         |at: &usize| file[at + 1..].starts_with(|first: char| first.is_ascii_digit());
@@ -230,12 +242,12 @@ fn projects(file: &str) -> Vec<String> {
         // Old source archives may have dashes in the name, as in `a-2to3-1.0`, or in the version, as in `a-1.0-1`.
         [dashes.rfind(is_before_digit), dashes.find(is_before_digit)]
     };
-    ends.into_iter().filter_map(|end| normal_name(&file[..end?])).collect()
+    ends.into_iter().filter_map(|end| normalize_name(&file[..end?])).collect()
 }
 
 /// Parses an archive's file name into the normalized project name and the version.
-fn release(file: &str) -> Option<(String, &str)> {
-    let ending = ARCHIVES.into_iter().find(|end| file.ends_with(end))?;
+fn parse_archive_name(file: &str) -> Option<(String, &str)> {
+    let ending = ARCHIVE_EXTENSIONS.into_iter().find(|end| file.ends_with(end))?;
     let stem = &file[..file.len() - ending.len()];
     let (project, version) = if matches!(ending, ".whl" | ".egg") {
         let mut parts = stem.split('-');
@@ -250,10 +262,10 @@ fn release(file: &str) -> Option<(String, &str)> {
         let at = dashes().find(has_dot).or_else(|| dashes().next_back())?;
         (&stem[..at], &stem[at + 1..])
     };
-    Some((normal_name(project)?, version))
+    Some((normalize_name(project)?, version))
 }
 
-fn normal_name(name: &str) -> Option<String> {
+fn normalize_name(name: &str) -> Option<String> {
     let words: Vec<_> = name.split(['-', '_', '.']).filter(|word| !word.is_empty()).collect();
     let is_plain = words.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     (is_plain && !words.is_empty()).then(|| words.join("-").to_ascii_lowercase())
@@ -281,8 +293,8 @@ struct WantedFile {
 
 impl InPage {
     fn new(wanted: &str) -> Self {
-        let path = decoded(wanted);
-        let archive = path.trim_end_matches(METADATA).to_owned();
+        let path = percent_decode(wanted);
+        let archive = path.trim_end_matches(METADATA_SUFFIX).to_owned();
         let wanted = WantedFile { is_metadata: archive != path, archive };
         Self { wanted, syntax: None, found: None }
     }
@@ -293,11 +305,11 @@ impl WantedFile {
     fn link(&self, url: &str) -> Option<String> {
         let url = url.split('#').next()?;
         let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));
-        let end = if self.is_metadata { METADATA } else { "" };
-        (decoded(path) == self.archive).then(|| format!("{path}{end}{query}"))
+        let end = if self.is_metadata { METADATA_SUFFIX } else { "" };
+        (percent_decode(path) == self.archive).then(|| format!("{path}{end}{query}"))
     }
 
-    fn in_tag(&self, tag: &[u8]) -> Option<Entry> {
+    fn find_in_tag(&self, tag: &[u8]) -> Option<Entry> {
         let href = attribute(tag, "href")?;
         let link = self.link(&href)?;
         let hash = if self.is_metadata {
@@ -312,7 +324,7 @@ impl WantedFile {
         Some(Entry::new(Some(link), digest))
     }
 
-    fn in_element(&self, element: &[u8]) -> Option<Entry> {
+    fn find_in_element(&self, element: &[u8]) -> Option<Entry> {
         // No spelling escapes this end of the name, and most elements need not be parsed.
         let is_plain =
             |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
@@ -344,12 +356,12 @@ impl Search for InPage {
         match syntax.as_mut().filter(|_| found.is_none()) {
             Some(Syntax::Html(tags)) => tags.push(bytes, |piece| {
                 if let (HtmlPiece::Tag(tag), None) = (piece, &found) {
-                    *found = wanted.in_tag(tag);
+                    *found = wanted.find_in_tag(tag);
                 }
             }),
             Some(Syntax::Json(elements)) => elements.push(bytes, |element| {
                 if found.is_none() {
-                    *found = wanted.in_element(element);
+                    *found = wanted.find_in_element(element);
                 }
             }),
             None => {}

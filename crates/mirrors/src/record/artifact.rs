@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::names::{is_path, is_target};
+use super::names::{is_path, is_safe_relative_path};
 use crate::digest::Digest;
 use crate::entry::{MAX_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::kind::RecordKind;
@@ -194,7 +194,7 @@ impl ArtifactRecord {
     /// Adds a package file that clients download from `path`. The path is recorded only if it is valid and differs from the file's default
     /// path.
     pub(super) fn add_at(&mut self, mut file: RecordedFile, path: &str) {
-        if is_target(path) && path != self.path_of(&file) {
+        if is_safe_relative_path(path) && path != self.path_of(&file) {
             file.path = Some(path.to_owned());
         }
         self.files.push(file);
@@ -235,7 +235,7 @@ impl ArtifactRecord {
                 let mut fields = earlier.fields();
                 fields.remove("deprecated");
                 fields.extend(later.fields());
-                Some(ServiceEntry::carried(fields, MAX_ENTRY_BYTES))
+                Some(ServiceEntry::for_record(fields, MAX_ENTRY_BYTES))
             }
             (later, earlier) => later.or_else(|| earlier.cloned()),
         };

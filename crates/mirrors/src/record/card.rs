@@ -11,11 +11,11 @@ const MAX_DEPTH: usize = 32;
 /// Maximum memory in bytes for a model card's parsed YAML, including copies made by anchors and aliases.
 const MAX_BYTES: usize = 16 << 20;
 /// The estimated memory overhead of one YAML value, in addition to its text.
-const VALUE_BYTES: usize = 128;
+const VALUE_OVERHEAD_BYTES: usize = 128;
 /// The model card fields that are copied to the top level of the repository metadata.
-const REPEATED: [&str; 4] = ["library_name", "mask_token", "model-index", "pipeline_tag"];
+const TOP_LEVEL_FIELDS: [&str; 4] = ["library_name", "mask_token", "model-index", "pipeline_tag"];
 /// The model card fields whose values become repository tags, as `(field name, tag prefix)`.
-const TAGGED: [(&str, &str); 8] = [
+const TAG_FIELDS: [(&str, &str); 8] = [
     ("library_name", ""),
     ("tags", ""),
     ("pipeline_tag", ""),
@@ -43,32 +43,33 @@ pub enum CardError {
 
 /// Derives repository metadata from a model card (`README.md`). Returns `None` if the card has no YAML front matter.
 pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError> {
-    let Some(yaml) = metadata_in(&decode(readme)) else { return Ok(None) };
+    let Some(yaml) = extract_front_matter(&decode(readme)) else { return Ok(None) };
     let mut reader =
         YamlReader { parser: Parser::new_from_str(&yaml), anchors: HashMap::new(), bytes: 0 };
-    let mut card = match reader.value(0)? {
+    let mut card = match reader.read_value(0)? {
         Some(Value::Object(card)) => card,
         None | Some(Value::Null) => return Ok(None),
         Some(_) => return Err(CardError::Shape),
     };
     // The hub's client fails unless this is a list of words.
     if let Some(tags) = card.get_mut("tags") {
-        *tags = words(tags).into();
+        *tags = to_strings(tags).into();
     }
     let mut tags = Vec::new();
-    for (name, prefix) in TAGGED {
+    for (name, prefix) in TAG_FIELDS {
         tags.extend(
-            card.get(name).into_iter().flat_map(words).map(|word| format!("{prefix}{word}")),
+            card.get(name).into_iter().flat_map(to_strings).map(|word| format!("{prefix}{word}")),
         );
     }
     let mut seen = BTreeSet::new();
     tags.retain(|tag| seen.insert(tag.clone()));
-    let repeated =
-        REPEATED.into_iter().filter_map(|name| Some((name.to_owned(), card.get(name)?.clone())));
+    let repeated = TOP_LEVEL_FIELDS
+        .into_iter()
+        .filter_map(|name| Some((name.to_owned(), card.get(name)?.clone())));
     let mut description: JsonFields = repeated.collect();
     description.insert("tags".into(), tags.into());
     description.insert("cardData".into(), card.into());
-    Ok(Some(ServiceEntry::carried(description, MAX_ENTRY_BYTES)))
+    Ok(Some(ServiceEntry::for_record(description, MAX_ENTRY_BYTES)))
 }
 
 fn decode(bytes: &[u8]) -> String {
@@ -83,7 +84,7 @@ fn decode(bytes: &[u8]) -> String {
 }
 
 /// Extracts the YAML front matter. The opening `---` line is included, so that parser errors have the right line numbers.
-fn metadata_in(readme: &str) -> Option<String> {
+fn extract_front_matter(readme: &str) -> Option<String> {
     let text = readme
         .trim_start_matches('\u{feff}')
         .trim_start()
@@ -101,14 +102,14 @@ fn metadata_in(readme: &str) -> Option<String> {
 }
 
 /// Returns the strings in a field that holds either a single value or a list.
-fn words(value: &Value) -> Vec<String> {
+fn to_strings(value: &Value) -> Vec<String> {
     match value {
-        Value::Array(items) => items.iter().filter_map(word).collect(),
-        single => word(single).into_iter().collect(),
+        Value::Array(items) => items.iter().filter_map(scalar_to_string).collect(),
+        single => scalar_to_string(single).into_iter().collect(),
     }
 }
 
-fn word(value: &Value) -> Option<String> {
+fn scalar_to_string(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
@@ -124,7 +125,7 @@ struct YamlReader<'a> {
 
 impl YamlReader<'_> {
     /// Reads the next YAML value. Returns `None` at the end of the enclosing list, mapping or document.
-    fn value(&mut self, depth: usize) -> Result<Option<Value>, CardError> {
+    fn read_value(&mut self, depth: usize) -> Result<Option<Value>, CardError> {
         let (value, anchor) = loop {
             let Some(next) = self.parser.next() else { return Ok(None) };
             self.spend(0, depth)?;
@@ -132,7 +133,7 @@ impl YamlReader<'_> {
                 Event::Scalar { value, style, anchor_id, .. } => {
                     self.spend(value.len(), depth)?;
                     let typed = if matches!(style, ScalarStyle::Plain { .. }) {
-                        typed(&value)
+                        parse_plain_scalar(&value)
                     } else {
                         None
                     };
@@ -143,9 +144,11 @@ impl YamlReader<'_> {
                     self.spend_on_copy(&value, depth)?;
                     return Ok(Some(value));
                 }
-                Event::SequenceStart { anchor_id, .. } => break (self.list(depth + 1)?, anchor_id),
+                Event::SequenceStart { anchor_id, .. } => {
+                    break (self.read_list(depth + 1)?, anchor_id);
+                }
                 Event::MappingStart { anchor_id, .. } => {
-                    break (self.mapping(depth + 1)?, anchor_id);
+                    break (self.read_mapping(depth + 1)?, anchor_id);
                 }
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } => return Ok(None),
                 _ => {}
@@ -158,16 +161,16 @@ impl YamlReader<'_> {
         Ok(Some(value))
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, CardError> {
-        std::iter::from_fn(|| self.value(depth).transpose()).collect()
+    fn read_list(&mut self, depth: usize) -> Result<Value, CardError> {
+        std::iter::from_fn(|| self.read_value(depth).transpose()).collect()
     }
 
-    fn mapping(&mut self, depth: usize) -> Result<Value, CardError> {
+    fn read_mapping(&mut self, depth: usize) -> Result<Value, CardError> {
         let mut fields = JsonFields::new();
-        while let Some(key) = self.value(depth)? {
+        while let Some(key) = self.read_value(depth)? {
             fields.insert(
-                word(&key).ok_or(CardError::Shape)?,
-                self.value(depth)?.unwrap_or_default(),
+                scalar_to_string(&key).ok_or(CardError::Shape)?,
+                self.read_value(depth)?.unwrap_or_default(),
             );
         }
         Ok(fields.into())
@@ -186,14 +189,14 @@ impl YamlReader<'_> {
     }
 
     fn spend(&mut self, text_bytes: usize, depth: usize) -> Result<(), CardError> {
-        self.bytes += VALUE_BYTES + text_bytes;
+        self.bytes += VALUE_OVERHEAD_BYTES + text_bytes;
         if self.bytes > MAX_BYTES || depth > MAX_DEPTH { Err(CardError::TooLarge) } else { Ok(()) }
     }
 }
 
 /// Parses an unquoted YAML scalar as null, a boolean or a number. Returns `None` for a string. As in YAML 1.2, `no` is a string, which
 /// matters because it is a language code.
-fn typed(plain: &str) -> Option<Value> {
+fn parse_plain_scalar(plain: &str) -> Option<Value> {
     match plain {
         "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),
         "true" | "True" | "TRUE" => Some(true.into()),

@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::hub_entries::add_entries;
-use super::names::{encoded_path, is_lower_hex, is_path, segment};
+use super::names::{encode_segment, encoded_path, is_lower_hex, is_path};
 use super::rules::{KindRules, PackagePage};
 use crate::digest::Algorithm;
 use crate::entry::fields_of;
 use crate::hub::{HubRepository, HubRequest, ListEntry, ListSearch};
-use crate::hub_path::{COMMIT, is_repository};
+use crate::hub_path::{COMMIT_HEADER, is_repository};
 use crate::preset::is_hex;
 
 pub(super) struct ModelRules;
@@ -42,7 +42,7 @@ impl KindRules for ModelRules {
         format!(
             "{}/resolve/{}/{}",
             model.repository,
-            segment(&model.version),
+            encode_segment(&model.version),
             encoded_path(&file.name)
         )
     }
@@ -53,7 +53,7 @@ impl KindRules for ModelRules {
         file: &RecordedFile,
     ) -> Option<Vec<(&'static str, String)>> {
         let mut fields = vec![
-            (COMMIT, model.version.clone()),
+            (COMMIT_HEADER, model.version.clone()),
             ("x-linked-etag", format!("\"{}\"", file.digest.hex())),
             ("x-linked-size", file.size.to_string()),
         ];
@@ -86,7 +86,7 @@ impl KindRules for ModelRules {
     }
 
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String> {
-        let mut paths = HubRepository::named(repository).pointer_paths(&segment(tag));
+        let mut paths = HubRepository::named(repository).pointer_paths(&encode_segment(tag));
         paths.retain(|path| !path.ends_with("/refs"));
         // `HEAD` is recorded as a separate tag.
         paths.retain(|path| tag == HubRequest::HEAD || !path.ends_with("/revision/HEAD"));
@@ -109,13 +109,13 @@ pub fn hub_answer(
     search.describe(model.description.as_ref());
     for folder in model.files.iter().flat_map(RecordedFile::folders).collect::<BTreeSet<_>>() {
         if search.wants(folder) {
-            search.add(ListEntry::folder(folder).with(model.folders.get(folder)));
+            search.add(ListEntry::folder(folder).with_recorded_fields(model.folders.get(folder)));
         }
     }
     for file in &model.files {
         if search.wants(&file.name) {
             let derived = ListEntry::file(&file.name, file.size, &file.digest);
-            search.add(derived.with(file.entry.as_ref()).with_xet_above(xet_from));
+            search.add(derived.with_recorded_fields(file.entry.as_ref()).with_xet_above(xet_from));
         }
     }
     search.finish()

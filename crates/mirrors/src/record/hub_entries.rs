@@ -13,7 +13,7 @@ use crate::presets::named;
 /// Maximum total size in bytes of a commit's recorded listing entries. This is enough for the Xet hashes of 50,000 files.
 const MAX_LIST_BYTES: usize = 4 << 20;
 /// The fields of a `siblings` entry that can be derived from the file listing, and so need not be recorded.
-const LISTED: [&str; 3] = ["blobId", "lfs", "size"];
+const DERIVED_FIELDS: [&str; 3] = ["blobId", "lfs", "size"];
 
 #[derive(Deserialize)]
 struct Description {
@@ -33,14 +33,14 @@ pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
     }
     let with_further_fields = |sibling: ServiceEntry| {
         let mut fields = sibling.fields();
-        fields.retain(|name, _| !LISTED.contains(&name.as_str()));
+        fields.retain(|name, _| !DERIVED_FIELDS.contains(&name.as_str()));
         (fields.len() > 1).then_some(Value::Object(fields))
     };
     let siblings: Vec<_> = siblings.into_iter().flatten().filter_map(with_further_fields).collect();
     if !siblings.is_empty() {
         others.insert("siblings".into(), siblings.into());
     }
-    Some(ServiceEntry::carried(others, MAX_ENTRY_BYTES))
+    Some(ServiceEntry::for_record(others, MAX_ENTRY_BYTES))
 }
 
 /// Copies repository and per-file metadata into `model` from `pages`, which are cached hub responses as `(path, body)`. Responses to
@@ -53,7 +53,7 @@ pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)
     let mut description = JsonFields::new();
     let mut lists = Vec::new();
     for (target, page) in pages {
-        let place = Place::of(target.split('?').next().unwrap_or_default(), None);
+        let place = Place::from_path(target.split('?').next().unwrap_or_default(), None);
         match named("huggingface")
             .and_then(|hub| HubRequest::of(hub, &place))
             .map(|request| request.question)
@@ -68,7 +68,7 @@ pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)
     let id = description.get("id").and_then(Value::as_str);
     model.add_aliases(id.and_then(|id| HubRepository::named(&model.repository).name_for(id)));
     if !description.is_empty() {
-        model.description = Some(ServiceEntry::carried(description, MAX_ENTRY_BYTES));
+        model.description = Some(ServiceEntry::for_record(description, MAX_ENTRY_BYTES));
     }
     add_lists(model, &lists);
 }
@@ -87,9 +87,9 @@ fn add_lists(model: &mut ArtifactRecord, lists: &[&[u8]]) {
             None => continue,
         };
         let mut fields = fields_of(entries.get(&listed.path));
-        fields.extend(listed.beyond(&derived));
+        fields.extend(listed.fields_differing_from(&derived));
         if !fields.is_empty() {
-            entries.insert(listed.path, ServiceEntry::carried(fields, MAX_FILE_ENTRY_BYTES));
+            entries.insert(listed.path, ServiceEntry::for_record(fields, MAX_FILE_ENTRY_BYTES));
         }
     }
     let mut total = 0;

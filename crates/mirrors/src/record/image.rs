@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{is_lower_hex, is_word};
-use super::rules::{KindRules, PackagePage, document};
+use super::rules::{KindRules, PackagePage, ok_response};
 use crate::digest::Algorithm;
-use crate::preset::decoded;
+use crate::preset::percent_decode;
 
 /// The tag suffixes that cosign uses for signatures, attestations and SBOMs.
 pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
@@ -94,7 +94,7 @@ pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) ->
     let mut later = tags.iter().filter(|tag| Some(*tag) > last.as_ref());
     let page: Vec<_> = later.by_ref().take(page_size.unwrap_or(usize::MAX)).collect();
     let mut response =
-        document("application/json", json!({ "name": name, "tags": page }).to_string());
+        ok_response("application/json", json!({ "name": name, "tags": page }).to_string());
     if let Some(last) = later.next().and(page.last())
         && let Ok(link) = format!("<{path}?n={}&last={last}>; rel=\"next\"", page.len()).try_into()
     {
@@ -105,13 +105,15 @@ pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) ->
 
 /// Extracts the tags from a registry's `tags/list` response.
 pub fn tags_in(list: &[u8]) -> Vec<String> {
-    members(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
+    parse_array_field(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// Builds an OCI referrers response by merging the registry's cached `lists` with the `recorded` descriptors.
 pub fn referrer_list(lists: &[Vec<u8>], recorded: Vec<Value>, query: &str) -> Response<String> {
     let wanted = parameter(query, "artifactType");
-    let all = recorded.into_iter().chain(lists.iter().flat_map(|list| members(list, "manifests")));
+    let all = recorded
+        .into_iter()
+        .chain(lists.iter().flat_map(|list| parse_array_field(list, "manifests")));
     let all = all.filter(|descriptor| {
         wanted.as_ref().is_none_or(|wanted| descriptor["artifactType"] == *wanted)
     });
@@ -119,7 +121,7 @@ pub fn referrer_list(lists: &[Vec<u8>], recorded: Vec<Value>, query: &str) -> Re
         all.map(|descriptor| (descriptor["digest"].to_string(), descriptor)).collect();
     let manifests: Vec<_> = all.into_values().collect();
     let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests });
-    let mut response = document(OCI_INDEX, index.to_string());
+    let mut response = ok_response(OCI_INDEX, index.to_string());
     if wanted.is_some() {
         response
             .headers_mut()
@@ -128,7 +130,7 @@ pub fn referrer_list(lists: &[Vec<u8>], recorded: Vec<Value>, query: &str) -> Re
     response
 }
 
-fn members(document: &[u8], name: &str) -> Vec<Value> {
+fn parse_array_field(document: &[u8], name: &str) -> Vec<Value> {
     let document: Value = serde_json::from_slice(document).unwrap_or_default();
     document[name].as_array().cloned().unwrap_or_default()
 }
@@ -136,5 +138,5 @@ fn members(document: &[u8], name: &str) -> Vec<Value> {
 fn parameter(query: &str, name: &str) -> Option<String> {
     let value =
         query.split('&').find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix('='))?;
-    Some(decoded(value).into_owned())
+    Some(percent_decode(value).into_owned())
 }

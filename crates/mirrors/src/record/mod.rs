@@ -28,7 +28,7 @@ pub use card::{CardError, card_description};
 pub use hub::hub_answer;
 pub use hub_entries::description_in;
 pub use names::{encoded_path, is_path};
-pub(crate) use names::{is_lower_hex, is_target};
+pub(crate) use names::{is_lower_hex, is_safe_relative_path};
 pub use page_choice::{StoredPage, choose_pages};
 pub use rules::{KindRules, PackagePage, PageEdit};
 pub use stored::{RecordReason, StoredRecord, TagTarget};

@@ -1,21 +1,22 @@
 //! Validates and percent-encodes the names in an artifact record. Names from a bundle are untrusted.
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::preset::decoded;
+use crate::preset::percent_decode;
 
 /// Maximum length in bytes of a name, version or path, chosen to fit into a 2 KiB cache key.
 const MAX_NAME_BYTES: usize = 1024;
-const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
+const SEGMENT_ENCODE_SET: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const PATH_ENCODE_SET: &AsciiSet = &SEGMENT_ENCODE_SET.remove(b'/');
 
 /// Percent-encodes a file name for a URL path, leaving slashes unchanged.
 pub fn encoded_path(name: &str) -> String {
-    utf8_percent_encode(name, IN_PATH).to_string()
+    utf8_percent_encode(name, PATH_ENCODE_SET).to_string()
 }
 
 /// Percent-encodes a string as a single path segment.
-pub(super) fn segment(text: &str) -> String {
-    utf8_percent_encode(text, IN_SEGMENT).to_string()
+pub(super) fn encode_segment(text: &str) -> String {
+    utf8_percent_encode(text, SEGMENT_ENCODE_SET).to_string()
 }
 
 /// Whether this is a valid folder path on the origin, rather than on another host.
@@ -23,14 +24,14 @@ pub(super) fn is_folder(folder: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~".contains(&byte);
     folder.is_empty()
         || folder.bytes().all(is_plain)
-            && decoded(folder).strip_suffix('/').is_some_and(is_path)
-            && !decoded(folder).starts_with("-/")
+            && percent_decode(folder).strip_suffix('/').is_some_and(is_path)
+            && !percent_decode(folder).starts_with("-/")
 }
 
 /// Whether `path` is a valid percent-encoded relative path that cannot escape the mirror's path.
-pub(crate) fn is_target(path: &str) -> bool {
+pub(crate) fn is_safe_relative_path(path: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~:@!=,".contains(&byte);
-    path.bytes().all(is_plain) && is_path(&decoded(path))
+    path.bytes().all(is_plain) && is_path(&percent_decode(path))
 }
 
 /// Whether the percent-decoded `path` is a safe relative path: not too long, and without control characters or empty, `.` or `..` segments.

@@ -9,10 +9,10 @@ use serde_json::{Map, Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_package_tag, is_word};
-use super::rules::{KindRules, PackagePage, PageEdit, document};
+use super::rules::{KindRules, PackagePage, PageEdit, ok_response};
 use crate::digest::Algorithm;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
-use crate::preset::{Place, decoded, file_name};
+use crate::preset::{Place, file_name, percent_decode};
 use crate::presets::named;
 
 /// Maximum size of a `readme` field that is recorded. Larger readmes would dominate the ledger's size, and the tarball contains them
@@ -68,14 +68,15 @@ impl KindRules for NpmRules {
 
     fn may_have(&self, version: &ArtifactRecord, file: &RecordedFile) -> bool {
         let is_own = |path| {
-            let subject = named("npm").and_then(|preset| preset.subject(&Place::of(path, None)));
+            let subject =
+                named("npm").and_then(|preset| preset.subject(&Place::from_path(path, None)));
             subject.is_some_and(|subject| {
                 subject.repository == version.repository
                     && subject.version.as_ref() == Some(&version.version)
             })
         };
         file.digest.algorithm() == Algorithm::Sha512
-            && file.name == tarball(version)
+            && file.name == tarball_name(version)
             && file.path.as_deref().is_none_or(is_own)
     }
 
@@ -103,7 +104,7 @@ impl KindRules for NpmRules {
             version.tags.clone_from(&known.tags);
             file.path = known.files.first().and_then(|first| first.path.clone());
         }
-        file.name = tarball(&version);
+        file.name = tarball_name(&version);
         version.add_at(file, path.split('?').next().unwrap_or_default());
         // Only the full form has the times, and only the short one says whether there is a script.
         let mut entry: Option<JsonFields> = None;
@@ -138,7 +139,7 @@ impl KindRules for NpmRules {
                     .tags
                     .get(tag)
                     .and_then(Value::as_str)
-                    .is_none_or(|to| rank(to) >= rank(&version.version))
+                    .is_none_or(|to| version_sort_key(to) >= version_sort_key(&version.version))
             });
             let tags = package
                 .tags
@@ -148,9 +149,9 @@ impl KindRules for NpmRules {
         }
         description.remove("name");
         version.description = (!description.is_empty())
-            .then(|| ServiceEntry::carried(description, MAX_PAGE_FIELDS_BYTES));
+            .then(|| ServiceEntry::for_record(description, MAX_PAGE_FIELDS_BYTES));
         version.document =
-            entry.zip(version.files.first()).map(|(entry, file)| carried(entry, file));
+            entry.zip(version.files.first()).map(|(entry, file)| to_recorded_entry(entry, file));
         if let Some(known) = earlier.first() {
             version.inherit_entries(known);
         }
@@ -158,7 +159,8 @@ impl KindRules for NpmRules {
     }
 
     fn page(&self, package: &str, path: &str) -> Option<Box<dyn PackagePage>> {
-        let asked = decoded(path).strip_prefix(package)?.strip_prefix('/').map(str::to_owned);
+        let asked =
+            percent_decode(path).strip_prefix(package)?.strip_prefix('/').map(str::to_owned);
         let others = JsonFields::from_iter([("name".into(), package.into())]);
         Some(Box::new(PackageDocument { others, asked, ..PackageDocument::default() }))
     }
@@ -196,7 +198,7 @@ impl PackagePage for PackageDocument {
         self.time.extend(read.time);
         self.others.extend(read.others);
         for (tag, version) in read.tags {
-            self.advance(&tag, version.as_str().unwrap_or_default());
+            self.advance_tag(&tag, version.as_str().unwrap_or_default());
         }
         true
     }
@@ -212,10 +214,13 @@ impl PackagePage for PackageDocument {
         let number = &version.version;
         let mut has_moved = false;
         for tag in tags.iter().filter(|_| edit == PageEdit::Overrule) {
-            has_moved |= self.advance(tag, number);
+            has_moved |= self.advance_tag(tag, number);
         }
         if let Some(description) = version.description.as_ref().filter(|_| !self.is_read)
-            && self.described_by.as_ref().is_none_or(|(other, _)| rank(other) < rank(number))
+            && self
+                .described_by
+                .as_ref()
+                .is_none_or(|(other, _)| version_sort_key(other) < version_sort_key(number))
         {
             self.described_by = Some((number.clone(), description.clone()));
         }
@@ -229,24 +234,22 @@ impl PackagePage for PackageDocument {
         {
             return has_moved;
         }
-        self.versions.insert(number.clone(), listed(version, file, link).into());
-        self.settle_tags();
+        self.versions.insert(number.clone(), to_document_entry(version, file, link).into());
+        self.repair_dangling_tags();
         true
     }
 
     fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
         self.versions.retain(|_, listed| is_wanted(&listed.tarball));
-        self.settle_tags();
+        self.repair_dangling_tags();
     }
 
     fn write(&self, _accept: &str) -> Option<Response<String>> {
         let mut tags = self.tags.clone();
         // Without it, `npm install NAME` finds no version.
-        if let Some(newest) = self
-            .versions
-            .keys()
-            .max_by_key(|number| (channel(number).next().is_none(), rank(number)))
-        {
+        if let Some(newest) = self.versions.keys().max_by_key(|number| {
+            (prerelease_label(number).next().is_none(), version_sort_key(number))
+        }) {
             tags.entry("latest").or_insert(json!(newest));
         }
         let text = if let Some(asked) = &self.asked {
@@ -267,15 +270,16 @@ impl PackagePage for PackageDocument {
                 ..Self::default()
             })
         };
-        Some(document("application/json", text.ok()?))
+        Some(ok_response("application/json", text.ok()?))
     }
 }
 
 impl PackageDocument {
     /// Points the dist-tag `tag` to `version` if the tag is unset or points to a lower version, and returns whether it changed. Tags never
     /// move backwards, so the order of imports does not matter.
-    fn advance(&mut self, tag: &str, version: &str) -> bool {
-        let is_newer = self.tags.get(tag).and_then(Value::as_str).map(rank) < Some(rank(version));
+    fn advance_tag(&mut self, tag: &str, version: &str) -> bool {
+        let is_newer = self.tags.get(tag).and_then(Value::as_str).map(version_sort_key)
+            < Some(version_sort_key(version));
         if is_newer {
             self.tags.insert(tag.to_owned(), version.into());
         }
@@ -284,17 +288,18 @@ impl PackageDocument {
 
     /// Repoints each dist-tag whose version is unavailable to the newest older version with the same pre-release label. Drops the tag if
     /// there is no such version.
-    fn settle_tags(&mut self) {
+    fn repair_dangling_tags(&mut self) {
         self.tags.retain(|_, to| {
             let named = to.as_str().unwrap_or_default();
             if self.versions.contains_key(named) {
                 return true;
             }
             let earlier = self.versions.keys().filter(|candidate| {
-                channel(candidate).eq(channel(named)) && rank(candidate) < rank(named)
+                prerelease_label(candidate).eq(prerelease_label(named))
+                    && version_sort_key(candidate) < version_sort_key(named)
             });
             earlier
-                .max_by_key(|candidate| rank(candidate))
+                .max_by_key(|candidate| version_sort_key(candidate))
                 .map(|candidate| *to = json!(candidate))
                 .is_some()
         });
@@ -319,12 +324,12 @@ impl From<VersionText> for Value {
 }
 
 /// Returns the file name of a version's tarball.
-fn tarball(version: &ArtifactRecord) -> String {
+fn tarball_name(version: &ArtifactRecord) -> String {
     format!("{}-{}.tgz", file_name(&version.repository), version.version)
 }
 
 /// Returns a sort key in SemVer order. Invalid versions sort first, ordered by their numeric parts.
-fn rank(version: &str) -> (Option<Version>, Vec<u64>) {
+fn version_sort_key(version: &str) -> (Option<Version>, Vec<u64>) {
     match Version::parse(version) {
         Ok(parsed) => (Some(Version { build: BuildMetadata::EMPTY, ..parsed }), Vec::new()),
         Err(_) => {
@@ -334,15 +339,15 @@ fn rank(version: &str) -> (Option<Version>, Vec<u64>) {
 }
 
 /// Returns a version's pre-release label, such as `-beta.`.
-fn channel(version: &str) -> impl Iterator<Item = char> {
+fn prerelease_label(version: &str) -> impl Iterator<Item = char> {
     let without_build = version.chars().take_while(|character| *character != '+');
     without_build
         .skip_while(|character| *character != '-')
         .take_while(|character| !character.is_ascii_digit())
 }
 
-/// Prepares a version's metadata for recording by removing the fields that [`listed`] can reconstruct.
-fn carried(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
+/// Prepares a version's metadata for recording by removing the fields that [`to_document_entry`] can reconstruct.
+fn to_recorded_entry(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
     let has_script = |name: &&str| entry.get("scripts").is_some_and(|all| all.get(name).is_some());
     if ["preinstall", "install", "postinstall"].iter().any(has_script) {
         entry.insert("hasInstallScript".into(), true.into());
@@ -357,11 +362,11 @@ fn carried(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
         }
         _ => true,
     });
-    ServiceEntry::carried(entry, MAX_ENTRY_BYTES)
+    ServiceEntry::for_record(entry, MAX_ENTRY_BYTES)
 }
 
 /// Rebuilds a recorded version's entry for the npm package document, with `link` as the tarball URL.
-fn listed(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value {
+fn to_document_entry(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value {
     let mut entry = fields_of(version.document.as_ref());
     let mut dist = take_object(&mut entry, "dist");
     let actual = integrity(file);
@@ -373,7 +378,7 @@ fn listed(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value 
     if !dist
         .get("integrity")
         .and_then(Value::as_str)
-        .is_some_and(|stated| is_integrity(stated, &actual))
+        .is_some_and(|stated| matches_integrity(stated, &actual))
     {
         dist.insert("integrity".into(), actual.into());
     }
@@ -386,7 +391,7 @@ fn listed(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value 
 
 /// Whether `text` is a well-formed Subresource Integrity string in which every SHA-512 equals `actual`. This matters because clients skip
 /// verification if they cannot parse the string.
-fn is_integrity(text: &str, actual: &str) -> bool {
+fn matches_integrity(text: &str, actual: &str) -> bool {
     text.split(' ').all(|hash| {
         let (algorithm, digits) = hash.split_once('-').unwrap_or_default();
         let len = BASE64.decode(digits.as_bytes()).unwrap_or_default().len();

@@ -39,7 +39,7 @@ impl StoredPage {
         let path = self.path.split('?').next()?;
         match kind {
             RecordKind::HuggingFace => {
-                match HubRequest::of(named(kind.name())?, &Place::of(path, None))?.question {
+                match HubRequest::of(named(kind.name())?, &Place::from_path(path, None))?.question {
                     HubQuestion::Info { .. } => Some(Topic::ModelDescription),
                     HubQuestion::Tree { .. } => Some(Topic::ModelList),
                     _ => None,

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_folder, is_package_tag, is_word};
 use super::pypi_head::PageHead;
-use super::pypi_link::{PageLink, escaped, without_query};
-use super::rules::{KindRules, PackagePage, PageEdit, document};
+use super::pypi_link::{PageLink, escape_html, without_query};
+use super::rules::{KindRules, PackagePage, PageEdit, ok_response};
 use crate::digest::Algorithm;
 use crate::document::html::{HtmlPiece, HtmlScanner};
 use crate::entry::{JsonFields, ServiceEntry};
-use crate::preset::{Place, decoded, file_name, parent};
+use crate::preset::{Place, file_name, parent, percent_decode};
 use crate::presets::named;
 
 const MAIN_INDEX: &str = "simple/";
@@ -69,7 +69,7 @@ impl KindRules for PypiRules {
             && projects.contains(&release.repository)
             && !file.name.contains('/')
             && !file.name.ends_with(".metadata")
-            && file.path.as_deref().is_none_or(|path| decoded(file_name(path)) == file.name)
+            && file.path.as_deref().is_none_or(|path| percent_decode(file_name(path)) == file.name)
             && [&file.folder, &release.index].into_iter().flatten().all(|folder| is_folder(folder))
     }
 
@@ -90,7 +90,7 @@ impl KindRules for PypiRules {
     ) -> Vec<ArtifactRecord> {
         let mut indexes = BTreeMap::new();
         for (path, bytes) in pages {
-            if let Some(page) = ProjectPage::at(&release.repository, path) {
+            if let Some(page) = ProjectPage::from_path(&release.repository, path) {
                 indexes.entry(page.index.clone()).or_insert(page).read(bytes, "");
             }
         }
@@ -124,7 +124,7 @@ impl KindRules for PypiRules {
                 if let Some(link) =
                     page.links.get(&file.name).filter(|link| link.leads_to(&at_node))
                 {
-                    link.describe(listed.entry(index).or_insert_with(|| file.clone()));
+                    link.write_to_record(listed.entry(index).or_insert_with(|| file.clone()));
                 }
             }
             if listed.is_empty() {
@@ -145,7 +145,7 @@ impl KindRules for PypiRules {
         }
         for (index, record) in &mut records {
             if let Some(page) = indexes.get(*index) {
-                page.head.describe(record);
+                page.head.write_to_record(record);
             }
             if let Some(known) = earlier.iter().find(|known| index_of(known) == *index) {
                 record.inherit_entries(known);
@@ -155,7 +155,7 @@ impl KindRules for PypiRules {
     }
 
     fn page(&self, project: &str, path: &str) -> Option<Box<dyn PackagePage>> {
-        Some(Box::new(ProjectPage::at(project, path)?))
+        Some(Box::new(ProjectPage::from_path(project, path)?))
     }
 
     fn is_tag(&self, tag: &str) -> bool {
@@ -192,7 +192,7 @@ fn folder_of(path: &str) -> Option<String> {
 }
 
 impl ProjectPage {
-    fn at(project: &str, path: &str) -> Option<Self> {
+    fn from_path(project: &str, path: &str) -> Option<Self> {
         let folder = without_query(path).trim_end_matches("index.html").strip_suffix('/')?;
         // That is devpi's name for it, which clients of the mirror do not use.
         let index = Some(parent(folder))
@@ -219,7 +219,7 @@ impl ProjectPage {
     fn html(&self) -> String {
         let mut html = "<!DOCTYPE html>\n<html><head>\n".to_owned();
         self.head.write_html(&mut html);
-        let _ = writeln!(html, "</head><body><h1>{}</h1>", escaped(&self.project));
+        let _ = writeln!(html, "</head><body><h1>{}</h1>", escape_html(&self.project));
         for link in self.links.values() {
             link.write_html(&mut html);
         }
@@ -240,7 +240,8 @@ impl ProjectPage {
             // Version 1.1 promises the size of each file.
             meta.entry("api-version").or_insert(json!(if has_sizes { "1.1" } else { "1.0" }));
         }
-        let version = |name: &String| named("pypi")?.subject(&Place::of(name, None))?.version;
+        let version =
+            |name: &String| named("pypi")?.subject(&Place::from_path(name, None))?.version;
         let versions = self.versions.clone().unwrap_or_else(|| {
             let linked: BTreeSet<_> = self.links.keys().filter_map(version).collect();
             linked.into_iter().map(Value::from).collect()
@@ -260,14 +261,14 @@ impl PackagePage for ProjectPage {
                 return false;
             };
             for entry in files {
-                self.add_link(PageLink::in_json(entry));
+                self.add_link(PageLink::from_json(entry));
             }
             self.head.fields = others;
             self.versions = versions;
         } else {
             HtmlScanner::default().push(page, |piece| {
                 let HtmlPiece::Tag(tag) = piece else { return };
-                match PageLink::in_tag(tag) {
+                match PageLink::from_tag(tag) {
                     Some(link) => self.add_link(link),
                     None => self.head.read_tag(tag),
                 }
@@ -288,15 +289,17 @@ impl PackagePage for ProjectPage {
         let listed = self.links.get(&file.name);
         let is_current = |link: &PageLink| {
             link.leads_to(&url)
-                && link.allows(&file.digest.hex())
+                && link.allows_sha256(&file.digest.hex())
                 && (file.yanked.is_none() || link.reason_of_yank().is_some())
         };
         if listed.is_some_and(|link| edit == PageEdit::Complete || is_current(link)) {
             return false;
         }
         let yanked = listed.and_then(PageLink::reason_of_yank).or_else(|| file.yanked.clone());
-        self.links
-            .insert(file.name.clone(), PageLink::to(&RecordedFile { yanked, ..file.clone() }, url));
+        self.links.insert(
+            file.name.clone(),
+            PageLink::for_file(&RecordedFile { yanked, ..file.clone() }, url),
+        );
         let version = json!(release.version);
         if let Some(versions) =
             self.versions.as_mut().filter(|versions| !versions.contains(&version))
@@ -305,7 +308,7 @@ impl PackagePage for ProjectPage {
         }
         let source = HeadSource::Record(file.upload_time.clone());
         if source >= self.head_source && (release.description.is_some() || release.meta.is_some()) {
-            self.head = PageHead::of(release);
+            self.head = PageHead::from_record(release);
             self.head_source = source;
         }
         true
@@ -324,9 +327,9 @@ impl PackagePage for ProjectPage {
 
     fn write(&self, accept: &str) -> Option<Response<String>> {
         Some(if accept.contains("+json") {
-            document("application/vnd.pypi.simple.v1+json", self.json()?)
+            ok_response("application/vnd.pypi.simple.v1+json", self.json()?)
         } else {
-            document("text/html", self.html())
+            ok_response("text/html", self.html())
         })
     }
 }

@@ -4,14 +4,14 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use super::artifact::ArtifactRecord;
-use super::pypi_link::escaped;
+use super::pypi_link::escape_html;
 use crate::document::html::attribute;
 use crate::entry::{JsonFields, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 
 /// Maximum number of distinct `<meta>` tag names, and of values per name.
 const MAX_TAGS: usize = 64;
 /// The HTML `<meta>` tags that have a JSON equivalent (PEP 708 and 792), as `(tag name, JSON path, is a list)`.
-const IN_BOTH_FORMS: [(&str, &[&str], bool); 4] = [
+const META_TAG_JSON_FIELDS: [(&str, &[&str], bool); 4] = [
     ("pypi:alternate-locations", &["alternate-locations"], true),
     ("pypi:project-status", &["project-status", "status"], false),
     ("pypi:project-status-reason", &["project-status", "reason"], false),
@@ -27,16 +27,17 @@ pub(super) struct PageHead {
 }
 
 impl PageHead {
-    pub(super) fn of(release: &ArtifactRecord) -> Self {
+    pub(super) fn from_record(release: &ArtifactRecord) -> Self {
         Self {
             fields: fields_of(release.description.as_ref()),
             tags: fields_of(release.meta.as_ref()),
         }
     }
 
-    pub(super) fn describe(&self, release: &mut ArtifactRecord) {
+    pub(super) fn write_to_record(&self, release: &mut ArtifactRecord) {
         let carried = |form: &JsonFields| {
-            (!form.is_empty()).then(|| ServiceEntry::carried(form.clone(), MAX_PAGE_FIELDS_BYTES))
+            (!form.is_empty())
+                .then(|| ServiceEntry::for_record(form.clone(), MAX_PAGE_FIELDS_BYTES))
         };
         release.description = carried(&self.fields);
         release.meta = carried(&self.tags);
@@ -57,7 +58,7 @@ impl PageHead {
     /// Returns the project-level metadata as a JSON object. Falls back to the HTML `<meta>` tags if there are no JSON fields.
     pub(super) fn json(&self) -> Value {
         let mut page = Value::Object(self.fields.clone());
-        for (name, path, is_list) in IN_BOTH_FORMS {
+        for (name, path, is_list) in META_TAG_JSON_FIELDS {
             if let Some(contents) = self.tags.get(name).filter(|_| self.fields.is_empty()) {
                 let field = path.iter().fold(&mut page, |outer, name| &mut outer[*name]);
                 field.clone_from(if is_list { contents } else { &contents[0] });
@@ -71,7 +72,7 @@ impl PageHead {
         let mut tags: Vec<_> =
             self.tags.iter().map(|(name, contents)| (name.as_str(), contents)).collect();
         if tags.is_empty() {
-            tags.extend(IN_BOTH_FORMS.map(|(name, path, _)| {
+            tags.extend(META_TAG_JSON_FIELDS.map(|(name, path, _)| {
                 (name, path.iter().fold(&page, |outer, name| &outer[*name]))
             }));
         }
@@ -86,8 +87,8 @@ impl PageHead {
                 let _ = writeln!(
                     html,
                     "<meta name=\"{}\" content=\"{}\">",
-                    escaped(name),
-                    escaped(content)
+                    escape_html(name),
+                    escape_html(content)
                 );
             }
         }

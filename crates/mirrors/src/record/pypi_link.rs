@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::artifact::RecordedFile;
 use crate::document::html::attributes;
 use crate::entry::{JsonFields, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
-use crate::preset::{decoded, file_name};
+use crate::preset::{file_name, percent_decode};
 
 /// The attribute names, without `data-`, that advertise a wheel's separate metadata file (PEP 658 and 714).
-const METADATA: [&str; 2] = ["core-metadata", "dist-info-metadata"];
+const METADATA_ATTRIBUTES: [&str; 2] = ["core-metadata", "dist-info-metadata"];
 
 /// A file link on a project page, in JSON and HTML form. A form that upstream has not sent is derived from the other form.
 #[derive(Debug)]
@@ -21,27 +21,27 @@ pub(super) struct PageLink {
 }
 
 impl PageLink {
-    pub(super) fn in_json(entry: ServiceEntry) -> Self {
+    pub(super) fn from_json(entry: ServiceEntry) -> Self {
         let fields = entry.fields();
-        let url = text(&fields, "url").unwrap_or_default().to_owned();
-        let filename = text(&fields, "filename").filter(|name| !name.is_empty());
+        let url = string_field(&fields, "url").unwrap_or_default().to_owned();
+        let filename = string_field(&fields, "filename").filter(|name| !name.is_empty());
         Self {
-            filename: filename.map_or_else(|| name_in(&url), str::to_owned),
+            filename: filename.map_or_else(|| file_name_of_url(&url), str::to_owned),
             url,
             json: Some(entry),
             html: None,
         }
     }
 
-    pub(super) fn in_tag(tag: &[u8]) -> Option<Self> {
+    pub(super) fn from_tag(tag: &[u8]) -> Option<Self> {
         tag.get(..2).filter(|start| start.eq_ignore_ascii_case(b"<a"))?;
         let mut fields = JsonFields::new();
         for (name, value) in attributes(tag) {
             fields.entry(name).or_insert(value.into());
         }
-        let url = text(&fields, "href")?.split('#').next()?.to_owned();
+        let url = string_field(&fields, "href")?.split('#').next()?.to_owned();
         let link = Self {
-            filename: name_in(&url),
+            filename: file_name_of_url(&url),
             url,
             json: None,
             html: Some(fields.into_iter().collect()),
@@ -50,10 +50,10 @@ impl PageLink {
     }
 
     /// Creates the link to a recorded `file`. The record's validated fields override the saved upstream metadata.
-    pub(super) fn to(file: &RecordedFile, url: String) -> Self {
+    pub(super) fn for_file(file: &RecordedFile, url: String) -> Self {
         let mut json = match &file.entry {
             Some(entry) => entry.fields(),
-            None => as_json(&fields_of(file.attributes.as_ref())),
+            None => attributes_to_json(&fields_of(file.attributes.as_ref())),
         };
         let mut hashes = json.get("hashes").and_then(Value::as_object).cloned().unwrap_or_default();
         hashes.insert("sha256".into(), file.digest.hex().into());
@@ -63,18 +63,18 @@ impl PageLink {
         let html = file
             .attributes
             .as_ref()
-            .map(|entry| entry.fields().into_iter().chain(as_html(&checked)).collect());
+            .map(|entry| entry.fields().into_iter().chain(json_to_attributes(&checked)).collect());
         json.extend(checked);
         Self { filename: file.name.clone(), url, json: Some(json.into_iter().collect()), html }
     }
 
     /// Copies the link's fields, except the URL, into `file`. The separate `.metadata` file is not recorded, so clients read the metadata
     /// from the wheel.
-    pub(super) fn describe(&self, file: &mut RecordedFile) {
+    pub(super) fn write_to_record(&self, file: &mut RecordedFile) {
         let mut json = self.json();
-        file.requires_python = text(&json, "requires-python").map(str::to_owned);
+        file.requires_python = string_field(&json, "requires-python").map(str::to_owned);
         file.upload_time =
-            text(&json, "upload-time").map(str::to_owned).or(file.upload_time.take());
+            string_field(&json, "upload-time").map(str::to_owned).or(file.upload_time.take());
         file.yanked = self.reason_of_yank();
         if self.json.is_some() {
             let recorded = recorded_fields(file);
@@ -84,16 +84,16 @@ impl PageLink {
                     hashes.remove("sha256");
                     !hashes.is_empty()
                 }
-                (_, value) => !recorded.contains_key(name) && !is_offer(name, value),
+                (_, value) => !recorded.contains_key(name) && !advertises_metadata(name, value),
             });
-            file.entry = Some(ServiceEntry::carried(json, MAX_FILE_ENTRY_BYTES));
+            file.entry = Some(ServiceEntry::for_record(json, MAX_FILE_ENTRY_BYTES));
         }
         if let Some(mut html) = self.html.as_ref().map(ServiceEntry::fields) {
             html.retain(|name, value| {
                 !matches!(name.as_str(), "href" | "data-requires-python" | "data-yanked")
-                    && !is_offer(name, value)
+                    && !advertises_metadata(name, value)
             });
-            file.attributes = Some(ServiceEntry::carried(html, MAX_FILE_ENTRY_BYTES));
+            file.attributes = Some(ServiceEntry::for_record(html, MAX_FILE_ENTRY_BYTES));
         }
     }
 
@@ -108,11 +108,11 @@ impl PageLink {
     }
 
     pub(super) fn leads_to(&self, path: &str) -> bool {
-        decoded(without_query(&self.url)) == decoded(path)
+        percent_decode(without_query(&self.url)) == percent_decode(path)
     }
 
     /// Whether the link's SHA-256 equals `sha256` or is absent.
-    pub(super) fn allows(&self, sha256: &str) -> bool {
+    pub(super) fn allows_sha256(&self, sha256: &str) -> bool {
         self.json()
             .get("hashes")
             .and_then(|hashes| hashes.get("sha256"))
@@ -132,18 +132,22 @@ impl PageLink {
         let link = format!("{}.metadata", without_query(&self.url));
         for entry in self.json.iter_mut().chain(&mut self.html) {
             let fields = entry.fields();
-            if fields.iter().any(|(name, value)| is_offer(name, value)) && !is_wanted(&link) {
-                *entry =
-                    fields.into_iter().filter(|(name, value)| !is_offer(name, value)).collect();
+            if fields.iter().any(|(name, value)| advertises_metadata(name, value))
+                && !is_wanted(&link)
+            {
+                *entry = fields
+                    .into_iter()
+                    .filter(|(name, value)| !advertises_metadata(name, value))
+                    .collect();
             }
         }
     }
 
     pub(super) fn json(&self) -> JsonFields {
-        let mut fields = self
-            .json
-            .as_ref()
-            .map_or_else(|| as_json(&fields_of(self.html.as_ref())), ServiceEntry::fields);
+        let mut fields = self.json.as_ref().map_or_else(
+            || attributes_to_json(&fields_of(self.html.as_ref())),
+            ServiceEntry::fields,
+        );
         fields.insert("filename".into(), self.filename.as_str().into());
         fields.insert("url".into(), self.url.as_str().into());
         fields.entry("hashes").or_insert(json!({}));
@@ -151,12 +155,19 @@ impl PageLink {
     }
 
     pub(super) fn write_html(&self, html: &mut String) {
-        let fields = self.html.as_ref().map_or_else(|| as_html(&self.json()), ServiceEntry::fields);
-        let _ = write!(html, "<a href=\"{}\"", escaped(text(&fields, "href").unwrap_or_default()));
-        for (name, value) in fields.iter().filter(|(name, _)| is_inert(name)) {
-            let _ = write!(html, " {name}=\"{}\"", escaped(value.as_str().unwrap_or_default()));
+        let fields = self
+            .html
+            .as_ref()
+            .map_or_else(|| json_to_attributes(&self.json()), ServiceEntry::fields);
+        let _ = write!(
+            html,
+            "<a href=\"{}\"",
+            escape_html(string_field(&fields, "href").unwrap_or_default())
+        );
+        for (name, value) in fields.iter().filter(|(name, _)| is_safe_attribute(name)) {
+            let _ = write!(html, " {name}=\"{}\"", escape_html(value.as_str().unwrap_or_default()));
         }
-        let _ = writeln!(html, ">{}</a><br>", escaped(&self.filename));
+        let _ = writeln!(html, ">{}</a><br>", escape_html(&self.filename));
     }
 }
 
@@ -179,7 +190,7 @@ fn recorded_fields(file: &RecordedFile) -> JsonFields {
 }
 
 /// Turns the attributes of a link into JSON fields. The attribute `data-NAME` is the field `NAME`.
-fn as_json(attributes: &JsonFields) -> JsonFields {
+fn attributes_to_json(attributes: &JsonFields) -> JsonFields {
     let hashes = |text: &str| text.split_once('=').map(|(name, hex)| json!({ name: hex }));
     let field = |(name, value): (&String, &Value)| {
         let text = value.as_str()?;
@@ -189,8 +200,8 @@ fn as_json(attributes: &JsonFields) -> JsonFields {
         let name = name.strip_prefix("data-")?;
         Some(match name {
             // Some clients fail on the earlier name in JSON.
-            _ if METADATA.contains(&name) => {
-                (METADATA[0].to_owned(), hashes(text).unwrap_or(json!(text != "false")))
+            _ if METADATA_ATTRIBUTES.contains(&name) => {
+                (METADATA_ATTRIBUTES[0].to_owned(), hashes(text).unwrap_or(json!(text != "false")))
             }
             "yanked" if text.is_empty() => (name.to_owned(), json!(true)),
             "gpg-sig" => (name.to_owned(), json!(text == "true")),
@@ -201,7 +212,7 @@ fn as_json(attributes: &JsonFields) -> JsonFields {
     attributes.iter().filter_map(field).collect()
 }
 
-fn as_html(fields: &JsonFields) -> JsonFields {
+fn json_to_attributes(fields: &JsonFields) -> JsonFields {
     let hash = |hashes: &Value| {
         let hashes = hashes.as_object()?;
         let (name, hex) = hashes.get_key_value("sha256").or(hashes.iter().next())?;
@@ -217,7 +228,9 @@ fn as_html(fields: &JsonFields) -> JsonFields {
                     .map_or_else(|| url.clone(), |hash| format!("{url}#{hash}"));
                 return Some(("href".to_owned(), Value::from(href)));
             }
-            _ if is_offer(name, value) => hash(value).unwrap_or_else(|| "true".to_owned()),
+            _ if advertises_metadata(name, value) => {
+                hash(value).unwrap_or_else(|| "true".to_owned())
+            }
             ("filename" | "size" | "upload-time", _)
             | (_, Value::Null | Value::Bool(false) | Value::Array(_) | Value::Object(_)) => {
                 return None;
@@ -231,13 +244,13 @@ fn as_html(fields: &JsonFields) -> JsonFields {
     fields.iter().filter_map(attribute).collect()
 }
 
-fn is_offer(name: &str, value: &Value) -> bool {
-    METADATA.contains(&name.trim_start_matches("data-"))
+fn advertises_metadata(name: &str, value: &Value) -> bool {
+    METADATA_ATTRIBUTES.contains(&name.trim_start_matches("data-"))
         && !matches!(value, Value::Null | Value::Bool(false))
 }
 
 /// Whether an HTML attribute name is safe to output, unlike `onclick` or `style`. Attribute names from a bundle are untrusted.
-fn is_inert(name: &str) -> bool {
+fn is_safe_attribute(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_lowercase())
         && name
             .bytes()
@@ -246,18 +259,18 @@ fn is_inert(name: &str) -> bool {
         && !matches!(name, "href" | "ping" | "style")
 }
 
-fn text<'a>(fields: &'a JsonFields, name: &str) -> Option<&'a str> {
+fn string_field<'a>(fields: &'a JsonFields, name: &str) -> Option<&'a str> {
     fields.get(name)?.as_str()
 }
 
-fn name_in(url: &str) -> String {
-    decoded(file_name(without_query(url))).into_owned()
+fn file_name_of_url(url: &str) -> String {
+    percent_decode(file_name(without_query(url))).into_owned()
 }
 
 pub(super) fn without_query(link: &str) -> &str {
     link.split(['?', '#']).next().unwrap_or(link)
 }
 
-pub(super) fn escaped(text: &str) -> String {
+pub(super) fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;").replace('>', "&gt;")
 }

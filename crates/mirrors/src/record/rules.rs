@@ -91,7 +91,7 @@ pub trait PackagePage: Send {
 }
 
 /// Builds a 200 response with the given content type and body.
-pub(super) fn document(content_type: &'static str, body: String) -> Response<String> {
+pub(super) fn ok_response(content_type: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     response.headers_mut().insert("content-type", http::HeaderValue::from_static(content_type));
     response

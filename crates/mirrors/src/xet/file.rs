@@ -6,7 +6,7 @@ use super::layout::TermLayout;
 use super::request::TOKEN_QUERY;
 use crate::document::Rewrite;
 use crate::hub::HubRequest;
-use crate::hub_path::{bound, revision_of_file};
+use crate::hub_path::{pin_to_commit, revision_of_file};
 use crate::preset::{Client, header, is_hex};
 
 /// The length in bytes above which a file needs Xet. The Python client refuses to fetch a longer file without Xet.
@@ -14,7 +14,7 @@ pub const XET_FROM: u64 = 50_000_000_000;
 /// Renames the `xetHash` fields in a file listing, so that clients use plain HTTP downloads. A client that sees the field uses the Xet
 /// protocol without first sending the `HEAD` request through which the node could disable Xet.
 pub const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
-const HASH: &str = "x-xet-hash";
+const XET_HASH_HEADER: &str = "x-xet-hash";
 
 /// One version of a file that the node serves over the Xet protocol.
 #[derive(Debug, Clone)]
@@ -35,9 +35,9 @@ impl XetFile {
     pub fn of(path: &str, head: &HeaderMap) -> Option<Self> {
         let layout = TermLayout::of(length(head)?)?;
         let tag = header(head, ETAG.as_str()).filter(|tag| tag.starts_with('"'))?;
-        let hashes = [header(head, HASH), Some(tag.trim_matches('"'))];
+        let hashes = [header(head, XET_HASH_HEADER), Some(tag.trim_matches('"'))];
         let hash = hashes.into_iter().flatten().find(|hash| is_hex(hash, 64))?.to_owned();
-        let target = bound(path, HubRequest::commit_of(head));
+        let target = pin_to_commit(path, HubRequest::commit_of(head));
         Some(Self { target, tag: tag.to_owned(), layout, hash })
     }
 
@@ -63,10 +63,10 @@ pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, from: u64) {
         let link = format!("<{}{path}?{TOKEN_QUERY}{commit}>; rel=\"xet-auth\"", client.node);
         Some((file.hash.try_into().ok()?, link.try_into().ok()?))
     });
-    fields.remove(HASH);
+    fields.remove(XET_HASH_HEADER);
     fields.remove(LINK);
     if let Some((hash, link)) = offer {
-        fields.insert(HASH, hash);
+        fields.insert(XET_HASH_HEADER, hash);
         fields.insert(LINK, link);
     }
 }

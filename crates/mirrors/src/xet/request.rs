@@ -3,7 +3,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use crate::hub::HubRepository;
-use crate::hub_path::{bound, in_api, is_name, revision_of_file};
+use crate::hub_path::{is_name, parse_api_path, pin_to_commit, revision_of_file};
 use crate::preset::is_hex;
 
 /// The mirror-relative path of the node's Xet endpoints.
@@ -11,7 +11,7 @@ pub const XET_FOLDER: &str = "-/xet";
 /// The query prefix that requests a Xet token for one file. The commit hash follows it.
 pub(super) const TOKEN_QUERY: &str = "xet-read-token=";
 /// The characters that the official hub client percent-encodes in a file path.
-const IN_PATH: &AsciiSet =
+const PATH_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_').remove(b'~');
 
 /// A Xet protocol `GET` request, which the node answers itself instead of forwarding it.
@@ -51,7 +51,7 @@ impl<'a> XetRequest<'a> {
         }
         if let Some(commit) = query.and_then(|query| query.strip_prefix(TOKEN_QUERY)) {
             let commit = Some(commit).filter(|commit| is_hex(commit, 40));
-            return revision_of_file(path).map(|_| Self::FileToken(bound(path, commit)));
+            return revision_of_file(path).map(|_| Self::FileToken(pin_to_commit(path, commit)));
         }
         XetRevision::of(path).map(Self::RevisionToken)
     }
@@ -88,7 +88,7 @@ struct LargeFile {
 impl XetRevision {
     /// Parses the hub's token endpoint path, `api/KIND/REPOSITORY/xet-read-token/REVISION`.
     pub fn of(path: &str) -> Option<Self> {
-        let (may_lack_owner, rest) = in_api(path)?;
+        let (may_lack_owner, rest) = parse_api_path(path)?;
         let [repository @ .., "xet-read-token", name] = &rest[..] else { return None };
         let is_repository = match repository {
             [_, name] => is_name(name),
@@ -106,7 +106,7 @@ impl XetRevision {
             let is_wanted = hash.is_none_or(|hash| {
                 file.xet_hash.iter().chain([&oid]).any(|known| known.eq_ignore_ascii_case(hash))
             });
-            let path = utf8_percent_encode(&file.path, IN_PATH);
+            let path = utf8_percent_encode(&file.path, PATH_ENCODE_SET);
             is_wanted
                 .then(|| (format!("{}{}/{path}", self.repository.files_path(), self.name), oid))
         })
