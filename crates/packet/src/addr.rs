@@ -27,7 +27,7 @@ impl MacAddr {
 
     /// The address as a 48-bit number, with the first byte as the least significant.
     #[inline]
-    pub(crate) fn number(self) -> u64 {
+    pub(crate) fn to_u64(self) -> u64 {
         let mut bytes = [0; 8];
         bytes[..6].copy_from_slice(&self.0);
         u64::from_le_bytes(bytes)

@@ -66,7 +66,7 @@ impl Tap {
         match (&self.file).read(into) {
             Ok(len) => Ok(Some(len)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            Err(source) => Err(self.failed("reading from", source)),
+            Err(source) => Err(self.io_error("reading from", source)),
         }
     }
 
@@ -78,7 +78,7 @@ impl Tap {
         match (&self.file).write_vectored(frame) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-            Err(source) => Err(self.failed("writing to", source)),
+            Err(source) => Err(self.io_error("writing to", source)),
         }
     }
 
@@ -88,10 +88,10 @@ impl Tap {
     /// [`PacketError::Io`].
     pub fn wait_readable(&self, at_most: Duration) -> Result<bool, PacketError> {
         sockopt::poll(self.as_fd(), false, Some(at_most))
-            .map_err(|source| self.failed("waiting for", source))
+            .map_err(|source| self.io_error("waiting for", source))
     }
 
-    fn failed(&self, what: &str, source: io::Error) -> PacketError {
+    fn io_error(&self, what: &str, source: io::Error) -> PacketError {
         let operation = format!(
             "{what} TAP device {} failed; is it up? (ip link set {} up)",
             self.name, self.name

@@ -77,12 +77,12 @@ impl XdpSocket {
                     max: MAX_FRAME,
                 });
             }
-            if !self.socket.queue(frame).map_err(|source| self.failed("sending on", source))? {
+            if !self.socket.queue(frame).map_err(|source| self.io_error("sending on", source))? {
                 break;
             }
             taken += 1;
         }
-        self.socket.kick().map_err(|source| self.failed("sending on", source))?;
+        self.socket.kick().map_err(|source| self.io_error("sending on", source))?;
         Ok(taken)
     }
 
@@ -91,7 +91,7 @@ impl XdpSocket {
     /// # Errors
     /// [`PacketError::Io`].
     pub fn flush(&mut self) -> Result<usize, PacketError> {
-        self.socket.kick().map_err(|source| self.failed("sending on", source))?;
+        self.socket.kick().map_err(|source| self.io_error("sending on", source))?;
         Ok(self.socket.in_flight())
     }
 
@@ -105,12 +105,12 @@ impl XdpSocket {
         mut take: impl FnMut(&[u8]),
     ) -> Result<usize, PacketError> {
         let polled = poll(self.socket.fd(), false, Some(at_most));
-        polled.map_err(|source| self.failed("receiving on", source))?;
+        polled.map_err(|source| self.io_error("receiving on", source))?;
         let mut received = 0;
         while self
             .socket
             .receive(&mut take)
-            .map_err(|source| self.failed("receiving on", source))?
+            .map_err(|source| self.io_error("receiving on", source))?
             .is_some()
         {
             received += 1;
@@ -124,10 +124,10 @@ impl XdpSocket {
     /// # Errors
     /// [`PacketError::Io`].
     pub fn dropped(&self) -> Result<u64, PacketError> {
-        self.socket.dropped().map_err(|source| self.failed("reading the statistics of", source))
+        self.socket.dropped().map_err(|source| self.io_error("reading the statistics of", source))
     }
 
-    fn failed(&self, what: &str, source: io::Error) -> PacketError {
+    fn io_error(&self, what: &str, source: io::Error) -> PacketError {
         PacketError::Io { operation: format!("{what} {} by AF_XDP failed", self.interface), source }
     }
 }

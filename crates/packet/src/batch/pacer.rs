@@ -28,13 +28,13 @@ pub struct Pacer {
 }
 
 /// The token bucket credit that one packet or byte costs.
-const COST: u128 = 1_000_000_000;
+const CREDIT_PER_UNIT: u128 = 1_000_000_000;
 
 impl Pacer {
     /// Creates a full bucket that holds `burst` tokens and refills at `rate` tokens per second. A zero argument is treated as 1.
     pub fn new(rate: u64, burst: u64) -> Self {
         let burst = burst.max(1);
-        Self { rate: rate.max(1), burst, credit: u128::from(burst) * COST, at: None }
+        Self { rate: rate.max(1), burst, credit: u128::from(burst) * CREDIT_PER_UNIT, at: None }
     }
 
     /// Takes up to `wanted` tokens (packets or bytes) from the bucket, and returns the number taken.
@@ -42,9 +42,10 @@ impl Pacer {
         let since = now.saturating_sub(self.at.unwrap_or(now));
         self.at = Some(self.at.map_or(now, |at| at.max(now)));
         let earned = since.as_nanos().saturating_mul(u128::from(self.rate));
-        self.credit = self.credit.saturating_add(earned).min(u128::from(self.burst) * COST);
-        let taken = u64::try_from(self.credit / COST).unwrap_or(u64::MAX).min(wanted);
-        self.credit -= u128::from(taken) * COST;
+        self.credit =
+            self.credit.saturating_add(earned).min(u128::from(self.burst) * CREDIT_PER_UNIT);
+        let taken = u64::try_from(self.credit / CREDIT_PER_UNIT).unwrap_or(u64::MAX).min(wanted);
+        self.credit -= u128::from(taken) * CREDIT_PER_UNIT;
         taken
     }
 
@@ -52,7 +53,7 @@ impl Pacer {
     pub fn wait(&self, now: Duration) -> Duration {
         let since = now.saturating_sub(self.at.unwrap_or(now));
         let earned = since.as_nanos().saturating_mul(u128::from(self.rate));
-        let missing = COST.saturating_sub(self.credit.saturating_add(earned));
+        let missing = CREDIT_PER_UNIT.saturating_sub(self.credit.saturating_add(earned));
         let nanoseconds = missing.div_ceil(u128::from(self.rate));
         Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
     }
@@ -77,7 +78,7 @@ mod tests {
                 let taken = pacer.take(now, wanted);
                 prop_assert!(taken <= wanted.min(burst));
                 sent += u128::from(taken);
-                prop_assert!(sent <= u128::from(burst) + now.as_nanos() * u128::from(rate) / COST);
+                prop_assert!(sent <= u128::from(burst) + now.as_nanos() * u128::from(rate) / CREDIT_PER_UNIT);
                 if taken < wanted {
                     let wait = pacer.wait(now);
                     prop_assert!(wait > Duration::ZERO);

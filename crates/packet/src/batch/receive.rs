@@ -135,7 +135,7 @@ impl BatchReceiver {
             if received > 0 || left == Some(Duration::ZERO) {
                 return Ok(received);
             }
-            wait_for(&self.socket, false, left).map_err(failed)?;
+            wait_for(&self.socket, false, left).map_err(receive_error)?;
         }
     }
 
@@ -146,7 +146,7 @@ impl BatchReceiver {
     pub fn try_receive(&mut self) -> Result<usize, PacketError> {
         self.received.clear();
         self.sharing_stopped = false;
-        match self.call() {
+        match self.receive_messages() {
             Ok(()) => {}
             Err(error)
                 if matches!(
@@ -156,15 +156,15 @@ impl BatchReceiver {
             {
                 return Ok(0);
             }
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(receive_error(error)),
         }
-        self.sort()
+        self.filter_and_count()
     }
 
     /// Updates the statistics, and drops messages whose datagrams cannot be separated. Returns the number of datagrams.
-    fn sort(&mut self) -> Result<usize, PacketError> {
+    fn filter_and_count(&mut self) -> Result<usize, PacketError> {
         for (buffer, message) in self.buffers.iter_mut().zip(&mut self.received) {
-            if self.joined && inseparable(message) {
+            if self.joined && is_inseparable(message) {
                 self.stats.inseparable += 1;
                 message.from = None;
                 continue;
@@ -176,7 +176,7 @@ impl BatchReceiver {
                 self.stats.dropped = u64::from(dropped);
             }
         }
-        let datagrams: usize = self.received.iter().map(count).sum();
+        let datagrams: usize = self.received.iter().map(count_datagrams).sum();
         self.stats.messages += self.received.len() as u64;
         self.stats.datagrams += datagrams as u64;
         Ok(datagrams)
@@ -185,7 +185,7 @@ impl BatchReceiver {
     /// Iterates over the most recently received batch, borrowing from the receive buffers.
     pub fn datagrams(&self) -> impl Iterator<Item = Datagram<'_>> {
         self.buffers.iter().zip(&self.received).flat_map(|(buffer, message)| {
-            pieces(message).filter_map(move |(from, range, truncated)| {
+            split_datagrams(message).filter_map(move |(from, range, truncated)| {
                 Some(Datagram { bytes: buffer.get(range)?, from, truncated })
             })
         })
@@ -200,11 +200,11 @@ impl BatchReceiver {
         &mut self,
         mut take: impl FnMut(SharedPacket, SocketAddr),
     ) -> Result<(), PacketError> {
-        self.share_marked(|packet, from, _| take(packet, from))
+        self.share_with_truncation(|packet, from, _| take(packet, from))
     }
 
     /// Passes each datagram of the latest batch to `take` without copying, along with its sender and whether it was truncated.
-    pub(crate) fn share_marked(
+    pub(crate) fn share_with_truncation(
         &mut self,
         mut take: impl FnMut(SharedPacket, SocketAddr, bool),
     ) -> Result<(), PacketError> {
@@ -213,7 +213,7 @@ impl BatchReceiver {
             let fresh = self.pool.acquire(self.buffer_len);
             self.sharing_stopped = fresh.is_err();
             let packet = std::mem::replace(buffer, fresh?).share();
-            let pieces = pieces(message);
+            let pieces = split_datagrams(message);
             // Without a sender, the message counts as empty.
             message.from = None;
             for (from, range, truncated) in pieces {
@@ -226,8 +226,8 @@ impl BatchReceiver {
     }
 
     /// Number of received datagrams that [`Self::share`] has not handed out because the buffer pool was exhausted.
-    pub(crate) fn held_back(&self) -> usize {
-        if self.sharing_stopped { self.received.iter().map(count).sum() } else { 0 }
+    pub(crate) fn pending_datagrams(&self) -> usize {
+        if self.sharing_stopped { self.received.iter().map(count_datagrams).sum() } else { 0 }
     }
 
     /// The receiver's statistics.
@@ -245,7 +245,7 @@ impl BatchReceiver {
         &self.socket
     }
 
-    fn call(&mut self) -> io::Result<()> {
+    fn receive_messages(&mut self) -> io::Result<()> {
         if let Some(many) = &mut self.many {
             many.receive(&self.socket, &mut self.buffers, &mut self.received)?;
             self.stats.calls += 1;
@@ -257,23 +257,23 @@ impl BatchReceiver {
 }
 
 /// Number of datagrams that the kernel coalesced into `message`. Returns 0 if the message has no source IP address.
-fn count(message: &IncomingMessage) -> usize {
+fn count_datagrams(message: &IncomingMessage) -> usize {
     let several = message.segment.map_or(1, |segment| message.len.div_ceil(segment));
     if message.from.is_some() { several } else { 0 }
 }
 
 /// Whether `message` cannot safely be split into datagrams, because its truncated control data may have lost the GRO segment length.
-fn inseparable(message: &IncomingMessage) -> bool {
+fn is_inseparable(message: &IncomingMessage) -> bool {
     message.control_truncated && message.segment.is_none()
 }
 
 /// For each datagram of a message: its sender, its range in the buffer, and whether it is
 /// truncated.
-fn pieces(
+fn split_datagrams(
     message: &IncomingMessage,
 ) -> impl Iterator<Item = (SocketAddr, std::ops::Range<usize>, bool)> + use<> {
     let len = message.len;
-    let count = count(message);
+    let count = count_datagrams(message);
     let truncated = message.truncated;
     let step = message.segment.unwrap_or(len);
     message.from.into_iter().flat_map(move |from| {
@@ -284,7 +284,7 @@ fn pieces(
     })
 }
 
-fn failed(source: io::Error) -> PacketError {
+fn receive_error(source: io::Error) -> PacketError {
     PacketError::Io { operation: "receiving datagrams failed".to_owned(), source }
 }
 
@@ -313,7 +313,7 @@ mod tests {
             let options = ReceiveOptions { offload, ..ReceiveOptions::default() };
             let mut receiver = BatchReceiver::new(socket(), options).expect("a receiver");
             receiver.received.extend([known, unknown, whole]);
-            assert_eq!(receiver.sort().expect("room"), datagrams.len());
+            assert_eq!(receiver.filter_and_count().expect("room"), datagrams.len());
             let seen: Vec<_> = receiver.datagrams().map(|datagram| datagram.bytes.len()).collect();
             assert_eq!((seen, receiver.stats.inseparable), (datagrams.clone(), inseparable));
             let mut shared = 0;

@@ -175,7 +175,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
             if sent.waiting == 0 || left == Some(Duration::ZERO) {
                 return Ok(total);
             }
-            wait_for(&self.socket, true, left).map_err(failed)?;
+            wait_for(&self.socket, true, left).map_err(send_error)?;
         }
     }
 
@@ -189,7 +189,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
             match self.send_some() {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(send_error(error)),
             }
         }
         let count = |now: u64, before: u64| usize::try_from(now - before).unwrap_or(usize::MAX);
@@ -217,23 +217,23 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
 
     /// Sends one batch from the front of the queue. Fails only if the socket would block or is broken, not if a packet is rejected.
     fn send_some(&mut self) -> io::Result<()> {
-        self.plan();
-        let sent = self.call();
+        self.group_packets();
+        let sent = self.send_groups();
         let (messages, error) = match sent {
             Ok(messages) => (messages, None),
             Err(error) => (0, Some(error)),
         };
         let packets = self.groups.iter().take(messages).map(|group| group.packets.len()).sum();
         self.stats.messages += messages as u64;
-        self.done(packets);
+        self.dequeue_sent(packets);
         match error {
             None => Ok(()),
-            Some(error) => self.judge(error),
+            Some(error) => self.handle_send_error(error),
         }
     }
 
     /// Groups the packets at the front of the queue into messages.
-    fn plan(&mut self) {
+    fn group_packets(&mut self) {
         self.groups.clear();
         self.to.make_contiguous();
         self.packets.make_contiguous();
@@ -243,7 +243,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         while at < packets.len() && self.groups.len() < MAX_MESSAGES {
             let join = self.options.offload == Offload::Auto
                 && HAS_BATCHES
-                && !self.goes_apart(&to[at], packets[at].as_ref().len());
+                && !self.must_send_separately(&to[at], packets[at].as_ref().len());
             let packet = |n: usize| (to[n], packets[n].as_ref().len());
             let group = next_group(at, packets.len(), packet, join);
             at = group.packets.end;
@@ -251,12 +251,12 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         }
     }
 
-    fn goes_apart(&self, to: &SocketAddr, len: usize) -> bool {
+    fn must_send_separately(&self, to: &SocketAddr, len: usize) -> bool {
         self.apart.iter().any(|(place, from)| *place == to.ip() && len >= *from)
     }
 
     /// Sends the messages in `self.groups`. Returns how many the kernel accepted, or an error if the first message failed.
-    fn call(&mut self) -> io::Result<usize> {
+    fn send_groups(&mut self) -> io::Result<usize> {
         if HAS_BATCHES && self.options.offload != Offload::Portable {
             self.stats.calls += 1;
             let to = self.to.as_slices().0;
@@ -278,7 +278,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
     }
 
     /// Takes sent packets off the queue.
-    fn done(&mut self, packets: usize) {
+    fn dequeue_sent(&mut self, packets: usize) {
         self.stats.datagrams += packets as u64;
         self.stats.bytes +=
             self.packets.drain(..packets).map(|packet| packet.as_ref().len() as u64).sum::<u64>();
@@ -287,7 +287,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
 
     /// Handles a send error for the first queued message. Depending on the error, allows a retry, disables segmentation offload for the
     /// destination, moves the packet to `refused`, or returns the error.
-    fn judge(&mut self, error: io::Error) -> io::Result<()> {
+    fn handle_send_error(&mut self, error: io::Error) -> io::Result<()> {
         let joined = self.groups.first().is_some_and(|group| group.segment.is_some());
         match (error.kind(), refusal(&error, joined)) {
             (io::ErrorKind::WouldBlock, _) => Err(error),
@@ -321,7 +321,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
     }
 }
 
-fn failed(source: io::Error) -> PacketError {
+fn send_error(source: io::Error) -> PacketError {
     PacketError::Io {
         operation: "sending datagrams failed; the unsent ones are kept".to_owned(),
         source,

@@ -59,7 +59,7 @@ impl Sealed for EchoHeader {
         let mut header = [kind, 0, 0, 0, i0, i1, s0, s1];
         let mut sum = Checksum::new();
         if let Addresses::V6 { .. } = addresses {
-            addresses.add_pseudo(&mut sum, protocol::ICMPV6, header.len() + payload.len());
+            addresses.add_pseudo_header(&mut sum, protocol::ICMPV6, header.len() + payload.len());
         }
         sum.add(&header);
         sum.add(payload);

@@ -1,7 +1,7 @@
 //! The headers in front of a transport packet: IP, and optionally Ethernet.
 use std::net::Ipv4Addr;
 
-use super::{HeaderOptions, MAX_HEADERS};
+use super::{HeaderOptions, MAX_HEADERS_BYTES};
 use crate::addr::MacAddr;
 use crate::checksum::checksum;
 use crate::error::PacketError;
@@ -56,7 +56,7 @@ impl OuterHeaders {
     #[inline]
     pub(super) fn write(
         &self,
-        out: &mut [u8; MAX_HEADERS],
+        out: &mut [u8; MAX_HEADERS_BYTES],
         protocol: u8,
         len: usize,
     ) -> Result<usize, PacketError> {
@@ -91,7 +91,7 @@ impl OuterHeaders {
     /// Writes the MAC addresses and VLAN tags, leaving the final `EtherType` field to the caller. Returns the header length including that
     /// field, or 0 if there is no Ethernet header.
     #[inline]
-    fn write_link(&self, out: &mut [u8; MAX_HEADERS]) -> usize {
+    fn write_link(&self, out: &mut [u8; MAX_HEADERS_BYTES]) -> usize {
         let Some((source, destination)) = self.ethernet else { return 0 };
         out[..6].copy_from_slice(&destination.0);
         out[6..12].copy_from_slice(&source.0);

@@ -62,7 +62,7 @@ impl<T: sealed::Sealed> TransportHeader for T {}
 
 /// Maximum total length of a packet's headers: Ethernet (14), two VLAN tags (8), IPv4 with options (60, more than IPv6) and TCP with
 /// options (60).
-const MAX_HEADERS: usize = 14 + 8 + 60 + 60;
+const MAX_HEADERS_BYTES: usize = 14 + 8 + 60 + 60;
 
 impl<T: TransportHeader> PacketBuilder<T> {
     fn between(from: IpAddr, to: IpAddr, transport: T) -> Result<Self, PacketError> {
@@ -152,8 +152,8 @@ impl<T: TransportHeader> PacketBuilder<T> {
     /// # Errors
     /// [`PacketError::TooLong`] when the payload does not fit into a packet.
     pub fn build(&self, payload: &[u8]) -> Result<Vec<u8>, PacketError> {
-        let mut headers = [0; MAX_HEADERS];
-        let len = self.headers(&mut headers, payload)?;
+        let mut headers = [0; MAX_HEADERS_BYTES];
+        let len = self.write_headers(&mut headers, payload)?;
         let mut packet = Vec::with_capacity(len + payload.len());
         packet.extend_from_slice(&headers[..len]);
         packet.extend_from_slice(payload);
@@ -184,8 +184,8 @@ impl<T: TransportHeader> PacketBuilder<T> {
         payload: &[u8],
         out: &mut (impl PacketSink<Via> + ?Sized),
     ) -> Result<usize, PacketError> {
-        let mut headers = [0; MAX_HEADERS];
-        let len = self.headers(&mut headers, payload)?;
+        let mut headers = [0; MAX_HEADERS_BYTES];
+        let len = self.write_headers(&mut headers, payload)?;
         out.append_packet(&headers[..len], payload)?;
         Ok(len + payload.len())
     }
@@ -200,8 +200,8 @@ impl<T: TransportHeader> PacketBuilder<T> {
         let max = out.len();
         let out =
             out.get_mut(..size).ok_or(PacketError::TooLong { layer: "packet", len: size, max })?;
-        let mut headers = [0; MAX_HEADERS];
-        let len = self.headers(&mut headers, payload)?;
+        let mut headers = [0; MAX_HEADERS_BYTES];
+        let len = self.write_headers(&mut headers, payload)?;
         let mut out = Writer(out);
         out.put(&headers[..len]);
         out.put(payload);
@@ -210,7 +210,11 @@ impl<T: TransportHeader> PacketBuilder<T> {
 
     /// Assembles the headers, and returns their length.
     #[inline]
-    fn headers(&self, out: &mut [u8; MAX_HEADERS], payload: &[u8]) -> Result<usize, PacketError> {
+    fn write_headers(
+        &self,
+        out: &mut [u8; MAX_HEADERS_BYTES],
+        payload: &[u8],
+    ) -> Result<usize, PacketError> {
         let envelope = &self.envelope;
         let transport_len = self.transport.header_len();
         let protocol = self.transport.protocol(&envelope.addresses);

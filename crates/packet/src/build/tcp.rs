@@ -22,7 +22,7 @@ pub struct TcpHeader {
     options: HeaderOptions,
 }
 
-const OPTIONS: &str = "tcp options";
+const OPTIONS_LAYER: &str = "tcp options";
 
 impl PacketBuilder<TcpHeader> {
     /// Creates a builder of segments between two sockets.
@@ -121,7 +121,7 @@ impl PacketBuilder<TcpHeader> {
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
     pub fn option(mut self, option: &[u8]) -> Result<Self, PacketError> {
-        self.transport.options.push(OPTIONS, option)?;
+        self.transport.options.push(OPTIONS_LAYER, option)?;
         Ok(self)
     }
 }
@@ -154,7 +154,7 @@ impl Sealed for TcpHeader {
         fields.put(self.options.get());
         let header = &mut header[..header_len];
         let mut sum = Checksum::new();
-        addresses.add_pseudo(&mut sum, protocol::TCP, header_len + payload.len());
+        addresses.add_pseudo_header(&mut sum, protocol::TCP, header_len + payload.len());
         sum.add(header);
         sum.add(payload);
         header[16..18].copy_from_slice(&sum.finish().to_be_bytes());

@@ -52,7 +52,7 @@ impl Sealed for UdpHeader {
         let [l0, l1] = u16::try_from(len).unwrap_or(u16::MAX).to_be_bytes();
         let mut header = [s0, s1, d0, d1, l0, l1, 0, 0];
         let mut sum = Checksum::new();
-        addresses.add_pseudo(&mut sum, protocol::UDP, len);
+        addresses.add_pseudo_header(&mut sum, protocol::UDP, len);
         sum.add(&header);
         sum.add(payload);
         // Zero would mean that there is no checksum, so send the other zero of one's complement, which is an equal sum.

@@ -12,8 +12,8 @@ pub const LINKTYPE_RAW: u32 = 101;
 /// Maximum number of bytes stored per packet, as in tcpdump. Longer packets are truncated when written.
 pub const MAX_SNAPLEN: u32 = 262_144;
 
-const MICROSECONDS: u32 = 0xa1b2_c3d4;
-const NANOSECONDS: u32 = 0xa1b2_3c4d;
+const MAGIC_MICROSECONDS: u32 = 0xa1b2_c3d4;
+const MAGIC_NANOSECONDS: u32 = 0xa1b2_3c4d;
 const LAYER: &str = "pcap";
 
 /// Writes a pcap file with nanosecond timestamps.
@@ -56,11 +56,11 @@ impl<W: Write> Writer<W> {
     /// [`PacketError::Io`].
     pub fn new(mut out: W, link_type: u32) -> Result<Self, PacketError> {
         let mut header = [0; 24];
-        header[..4].copy_from_slice(&NANOSECONDS.to_le_bytes());
+        header[..4].copy_from_slice(&MAGIC_NANOSECONDS.to_le_bytes());
         header[4..8].copy_from_slice(&[2, 0, 4, 0]);
         header[16..20].copy_from_slice(&MAX_SNAPLEN.to_le_bytes());
         header[20..].copy_from_slice(&link_type.to_le_bytes());
-        out.write_all(&header).map_err(unwritable)?;
+        out.write_all(&header).map_err(write_error)?;
         Ok(Self { out })
     }
 
@@ -96,11 +96,11 @@ impl<W: Write> Writer<W> {
         header[4..8].copy_from_slice(&time.subsec_nanos().to_le_bytes());
         header[8..12].copy_from_slice(&len.to_le_bytes());
         header[12..].copy_from_slice(&original_len.max(total).to_le_bytes());
-        self.out.write_all(&header).map_err(unwritable)?;
+        self.out.write_all(&header).map_err(write_error)?;
         let mut left = len as usize;
         for piece in pieces {
             let kept = &piece[..piece.len().min(left)];
-            self.out.write_all(kept).map_err(unwritable)?;
+            self.out.write_all(kept).map_err(write_error)?;
             left -= kept.len();
         }
         Ok(())
@@ -111,7 +111,7 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// [`PacketError::Io`].
     pub fn flush(&mut self) -> Result<(), PacketError> {
-        self.out.flush().map_err(unwritable)
+        self.out.flush().map_err(write_error)
     }
 }
 
@@ -137,10 +137,10 @@ impl<R: Read> Reader<R> {
         }
         let magic = u32::from_le_bytes(field(&header, 0));
         let (big_endian, nanoseconds) = match (magic, magic.swap_bytes()) {
-            (MICROSECONDS, _) => (false, false),
-            (NANOSECONDS, _) => (false, true),
-            (_, MICROSECONDS) => (true, false),
-            (_, NANOSECONDS) => (true, true),
+            (MAGIC_MICROSECONDS, _) => (false, false),
+            (MAGIC_NANOSECONDS, _) => (false, true),
+            (_, MAGIC_MICROSECONDS) => (true, false),
+            (_, MAGIC_NANOSECONDS) => (true, true),
             _ => {
                 return Err(PacketError::BadField {
                     layer: LAYER,
@@ -152,7 +152,7 @@ impl<R: Read> Reader<R> {
         };
         let mut reader = Self { input, big_endian, nanoseconds, link_type: 0 };
         // The upper six bits give the length of the frame check sequence behind each frame, if there is one.
-        reader.link_type = reader.number(&header, 20) & 0x03ff_ffff;
+        reader.link_type = reader.u32_at(&header, 20) & 0x03ff_ffff;
         Ok(reader)
     }
 
@@ -173,21 +173,21 @@ impl<R: Read> Reader<R> {
             16 => {}
             have => return Err(PacketError::Truncated { layer: LAYER, needed: 16, have }),
         }
-        let bytes = room(buffer, self.number(&header, 8), LAYER)?;
+        let bytes = ensure_buffer_len(buffer, self.u32_at(&header, 8), LAYER)?;
         let needed = bytes.len();
         let have = fill(&mut self.input, bytes)?;
         if have < needed {
             return Err(PacketError::Truncated { layer: LAYER, needed, have });
         }
-        let fraction = self.number(&header, 4);
+        let fraction = self.u32_at(&header, 4);
         let nanoseconds =
             u64::from(fraction).saturating_mul(if self.nanoseconds { 1 } else { 1000 });
-        let time = Duration::from_secs(u64::from(self.number(&header, 0)))
+        let time = Duration::from_secs(u64::from(self.u32_at(&header, 0)))
             + Duration::from_nanos(nanoseconds);
-        Ok(Some(Packet { time, bytes, original_len: self.number(&header, 12) }))
+        Ok(Some(Packet { time, bytes, original_len: self.u32_at(&header, 12) }))
     }
 
-    fn number(&self, bytes: &[u8], at: usize) -> u32 {
+    fn u32_at(&self, bytes: &[u8], at: usize) -> u32 {
         let bytes = field(bytes, at);
         if self.big_endian { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) }
     }
@@ -195,7 +195,7 @@ impl<R: Read> Reader<R> {
 
 /// Returns the first `len` bytes of `buffer`, growing it if needed. Fails if `len` exceeds [`MAX_SNAPLEN`], so that a corrupt file cannot
 /// force a huge allocation.
-pub(super) fn room<'a>(
+pub(super) fn ensure_buffer_len<'a>(
     buffer: &'a mut Vec<u8>,
     len: u32,
     layer: &'static str,
@@ -234,7 +234,7 @@ pub(super) fn fill(input: &mut impl Read, into: &mut [u8]) -> Result<usize, Pack
     Ok(filled)
 }
 
-fn unwritable(source: io::Error) -> PacketError {
+fn write_error(source: io::Error) -> PacketError {
     let operation = "writing a pcap file failed; check the free space".to_owned();
     PacketError::Io { operation, source }
 }

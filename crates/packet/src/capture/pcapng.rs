@@ -4,7 +4,7 @@
 use std::io::Read;
 use std::time::Duration;
 
-use super::pcap::{Packet, fill, room};
+use super::pcap::{Packet, ensure_buffer_len, fill};
 use crate::error::PacketError;
 use crate::field::field;
 
@@ -12,7 +12,7 @@ const SECTION: u32 = 0x0a0d_0d0a;
 const INTERFACE: u32 = 1;
 const SIMPLE_PACKET: u32 = 3;
 const ENHANCED_PACKET: u32 = 6;
-const BYTE_ORDER: u32 = 0x1a2b_3c4d;
+const BYTE_ORDER_MAGIC: u32 = 0x1a2b_3c4d;
 /// Maximum number of interfaces in a section. Real files have one for each interface of a machine.
 const MAX_INTERFACES: usize = 4096;
 const LAYER: &str = "pcapng";
@@ -64,10 +64,10 @@ impl<R: Read> Reader<R> {
     /// [`PacketError::BadField`] for a file that is not pcapng, [`PacketError::Truncated`], [`PacketError::Io`].
     pub fn new(input: R) -> Result<Self, PacketError> {
         let mut reader = Self { input, big_endian: false, interfaces: Vec::new(), len: 0, left: 0 };
-        if reader.open()?.is_none() {
+        if reader.begin_block()?.is_none() {
             return Err(PacketError::Truncated { layer: LAYER, needed: 8, have: 0 });
         }
-        reader.close().map(|()| reader)
+        reader.finish_block().map(|()| reader)
     }
 
     /// Reads the next packet into `buffer`, which grows as needed. Returns the packet and the link type of its interface
@@ -81,20 +81,20 @@ impl<R: Read> Reader<R> {
         &mut self,
         buffer: &'a mut Vec<u8>,
     ) -> Result<Option<(u32, Packet<'a>)>, PacketError> {
-        while let Some(kind) = self.open()? {
+        while let Some(kind) = self.begin_block()? {
             let (interface, time, kept, original_len) = match kind {
                 ENHANCED_PACKET => {
                     let head: [u8; 20] = self.take()?;
-                    let interface = self.interface(self.number(&head, 0))?;
-                    let high = self.number(&head, 4);
-                    let low = self.number(&head, 8);
-                    let time = interface.time(u64::from(high) << 32 | u64::from(low));
-                    (interface, time, self.number(&head, 12), self.number(&head, 16))
+                    let interface = self.interface(self.u32_at(&head, 0))?;
+                    let high = self.u32_at(&head, 4);
+                    let low = self.u32_at(&head, 8);
+                    let time = interface.decode_timestamp(u64::from(high) << 32 | u64::from(low));
+                    (interface, time, self.u32_at(&head, 12), self.u32_at(&head, 16))
                 }
                 SIMPLE_PACKET => {
                     let head: [u8; 4] = self.take()?;
                     let interface = self.interface(0)?;
-                    let len = self.number(&head, 0);
+                    let len = self.u32_at(&head, 0);
                     let kept =
                         if interface.snaplen == 0 { len } else { len.min(interface.snaplen) };
                     (interface, Duration::ZERO, kept, len)
@@ -103,13 +103,13 @@ impl<R: Read> Reader<R> {
                     if other == INTERFACE {
                         self.add_interface()?;
                     }
-                    self.close()?;
+                    self.finish_block()?;
                     continue;
                 }
             };
-            let bytes = room(buffer, kept, LAYER)?;
+            let bytes = ensure_buffer_len(buffer, kept, LAYER)?;
             self.read(bytes)?;
-            self.close()?;
+            self.finish_block()?;
             let packet = Packet { time, bytes, original_len };
             return Ok(Some((u32::from(interface.link_type), packet)));
         }
@@ -117,16 +117,16 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads the next block's header, and returns the block type, or `None` at the end of the file.
-    fn open(&mut self) -> Result<Option<u32>, PacketError> {
+    fn begin_block(&mut self) -> Result<Option<u32>, PacketError> {
         let mut head = [0; 8];
         match fill(&mut self.input, &mut head)? {
             0 => return Ok(None),
             8 => {}
             have => return Err(PacketError::Truncated { layer: LAYER, needed: 8, have }),
         }
-        let kind = self.number(&head, 0);
+        let kind = self.u32_at(&head, 0);
         if self.len == 0 && kind != SECTION {
-            return Err(bad("first block", kind, "is not that of a pcapng file"));
+            return Err(bad_field("first block", kind, "is not that of a pcapng file"));
         }
         // Type and length before the body, and the length again behind it.
         let mut around = 12;
@@ -135,41 +135,43 @@ impl<R: Read> Reader<R> {
             self.left = 4;
             around = 16;
             let order: [u8; 4] = self.take()?;
-            self.big_endian = order == BYTE_ORDER.to_be_bytes();
-            if self.number(&order, 0) != BYTE_ORDER {
-                return Err(bad("byte order", self.number(&order, 0), "must be 0x1a2b3c4d"));
+            self.big_endian = order == BYTE_ORDER_MAGIC.to_be_bytes();
+            if self.u32_at(&order, 0) != BYTE_ORDER_MAGIC {
+                return Err(bad_field("byte order", self.u32_at(&order, 0), "must be 0x1a2b3c4d"));
             }
             self.interfaces.clear();
         }
-        self.len = self.number(&head, 4);
+        self.len = self.u32_at(&head, 4);
         match self.len.checked_sub(around) {
             Some(left) if self.len.is_multiple_of(4) => self.left = left,
-            _ => return Err(bad("block length", self.len, "is not that of any block")),
+            _ => return Err(bad_field("block length", self.len, "is not that of any block")),
         }
         Ok(Some(kind))
     }
 
     /// Skips the rest of the current block, and verifies its trailing length field.
-    fn close(&mut self) -> Result<(), PacketError> {
+    fn finish_block(&mut self) -> Result<(), PacketError> {
         self.skip(self.left)?;
         self.left = 4;
-        match self.take::<4>().map(|again| self.number(&again, 0))? {
+        match self.take::<4>().map(|again| self.u32_at(&again, 0))? {
             again if again == self.len => Ok(()),
-            again => Err(bad("block length", again, "differs behind the block; it is damaged")),
+            again => {
+                Err(bad_field("block length", again, "differs behind the block; it is damaged"))
+            }
         }
     }
 
     fn add_interface(&mut self) -> Result<(), PacketError> {
         let head: [u8; 8] = self.take()?;
         let mut interface = Interface {
-            link_type: self.half(&head, 0),
-            snaplen: self.number(&head, 4),
+            link_type: self.u16_at(&head, 0),
+            snaplen: self.u32_at(&head, 4),
             resolution: 1_000_000,
             offset: 0,
         };
         while self.left >= 4 {
             let option: [u8; 4] = self.take()?;
-            match (self.half(&option, 0), self.half(&option, 2)) {
+            match (self.u16_at(&option, 0), self.u16_at(&option, 2)) {
                 (0, _) => break,
                 // Units of its time stamps: a negative power of ten, or of two.
                 (9, 1) => {
@@ -177,8 +179,9 @@ impl<R: Read> Reader<R> {
                     let base = if power < 0x80 { 10u64 } else { 2 };
                     let exponent = power & 0x7f;
                     let second = base.checked_pow(exponent.into());
-                    interface.resolution = second
-                        .ok_or_else(|| bad("resolution", power.into(), "is finer than can be"))?;
+                    interface.resolution = second.ok_or_else(|| {
+                        bad_field("resolution", power.into(), "is finer than can be")
+                    })?;
                 }
                 // Seconds to be added to them.
                 (14, 8) => {
@@ -189,7 +192,7 @@ impl<R: Read> Reader<R> {
             }
         }
         if self.interfaces.len() >= MAX_INTERFACES {
-            return Err(bad("interfaces", 4097, "are more than any machine has"));
+            return Err(bad_field("interfaces", 4097, "are more than any machine has"));
         }
         self.interfaces.push(interface);
         Ok(())
@@ -197,7 +200,7 @@ impl<R: Read> Reader<R> {
 
     fn interface(&self, number: u32) -> Result<Interface, PacketError> {
         let known = self.interfaces.get(number as usize).copied();
-        known.ok_or_else(|| bad("interface", number, "was not described before the packet"))
+        known.ok_or_else(|| bad_field("interface", number, "was not described before the packet"))
     }
 
     /// Reads the next bytes of the block.
@@ -231,11 +234,11 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    fn number(&self, bytes: &[u8], at: usize) -> u32 {
+    fn u32_at(&self, bytes: &[u8], at: usize) -> u32 {
         u32::from_le_bytes(self.little_endian(field(bytes, at)))
     }
 
-    fn half(&self, bytes: &[u8], at: usize) -> u16 {
+    fn u16_at(&self, bytes: &[u8], at: usize) -> u16 {
         u16::from_le_bytes(self.little_endian(field(bytes, at)))
     }
 
@@ -248,7 +251,7 @@ impl<R: Read> Reader<R> {
 }
 
 impl Interface {
-    fn time(&self, units: u64) -> Duration {
+    fn decode_timestamp(&self, units: u64) -> Duration {
         let rest = u128::from(units % self.resolution);
         let nanoseconds = rest * 1_000_000_000 / u128::from(self.resolution);
         let seconds = (units / self.resolution).saturating_add_signed(self.offset);
@@ -256,6 +259,6 @@ impl Interface {
     }
 }
 
-fn bad(field: &'static str, value: u32, rule: &'static str) -> PacketError {
+fn bad_field(field: &'static str, value: u32, rule: &'static str) -> PacketError {
     PacketError::BadField { layer: LAYER, field, value: u64::from(value), rule }
 }

@@ -150,12 +150,12 @@ impl CaptureRing {
     /// [`PacketError::Io`], once, when the interface goes down; packets come again when it is up again.
     pub fn next_block(&mut self, at_most: Duration) -> Result<Option<Block<'_>>, PacketError> {
         if self.ring.block(self.next).is_none() {
-            let ready = self.ring.poll(at_most).map_err(|source| self.failed(source))?;
+            let ready = self.ring.poll(at_most).map_err(|source| self.io_error(source))?;
             if self.ring.block(self.next).is_none() {
                 if ready {
                     // The socket is ready because of an error, not a block. Report it, or a caller that retries would never
                     // wait.
-                    self.ring.take_error().map_err(|source| self.failed(source))?;
+                    self.ring.take_error().map_err(|source| self.io_error(source))?;
                 }
                 return Ok(None);
             }
@@ -189,14 +189,14 @@ impl CaptureRing {
     /// [`PacketError::Io`].
     pub fn stats(&mut self) -> Result<CaptureStats, PacketError> {
         // The kernel resets its counters with each reading.
-        let since = self.ring.stats().map_err(|source| self.failed(source))?;
+        let since = self.ring.stats().map_err(|source| self.io_error(source))?;
         self.stats.packets += u64::from(since.packets);
         self.stats.drops += u64::from(since.drops);
         self.stats.freezes += u64::from(since.freezes);
         Ok(self.stats)
     }
 
-    fn failed(&self, source: io::Error) -> PacketError {
+    fn io_error(&self, source: io::Error) -> PacketError {
         let operation = format!("capturing on {} failed", self.interface);
         PacketError::Io { operation, source }
     }
@@ -242,44 +242,44 @@ const BLOCK_FIRST: usize = 16;
 const PACKET_NEXT: usize = 0;
 const PACKET_SECONDS: usize = 4;
 const PACKET_NANOSECONDS: usize = 8;
-const PACKET_KEPT: usize = 12;
+const PACKET_SNAPLEN: usize = 12;
 const PACKET_LEN: usize = 16;
 const PACKET_STATUS: usize = 20;
 const PACKET_START: usize = 24;
-const PACKET_TAG: usize = 32;
-const PACKET_TAG_KIND: usize = 36;
-const STATUS_TAG: u32 = 1 << 4;
-const STATUS_TAG_KIND: u32 = 1 << 6;
+const PACKET_VLAN_TCI: usize = 32;
+const PACKET_VLAN_TPID: usize = 36;
+const STATUS_VLAN_VALID: u32 = 1 << 4;
+const STATUS_VLAN_TPID_VALID: u32 = 1 << 6;
 
 impl<'a> Packets<'a> {
     fn new(block: &'a [u8]) -> Self {
         let mut packets = Self { block, at: 0, left: 0 };
-        packets.left = packets.word(BLOCK_PACKETS).unwrap_or(0);
-        packets.at = packets.word(BLOCK_FIRST).map_or(usize::MAX, |first| first as usize);
+        packets.left = packets.u32_at(BLOCK_PACKETS).unwrap_or(0);
+        packets.at = packets.u32_at(BLOCK_FIRST).map_or(usize::MAX, |first| first as usize);
         packets
     }
 
-    fn word(&self, at: usize) -> Option<u32> {
-        self.bytes(at).map(u32::from_ne_bytes)
+    fn u32_at(&self, at: usize) -> Option<u32> {
+        self.bytes_at(at).map(u32::from_ne_bytes)
     }
 
-    fn half(&self, at: usize) -> Option<u16> {
-        self.bytes(at).map(u16::from_ne_bytes)
+    fn u16_at(&self, at: usize) -> Option<u16> {
+        self.bytes_at(at).map(u16::from_ne_bytes)
     }
 
-    fn bytes<const N: usize>(&self, at: usize) -> Option<[u8; N]> {
+    fn bytes_at<const N: usize>(&self, at: usize) -> Option<[u8; N]> {
         self.block.get(self.at.checked_add(at)?..)?.first_chunk().copied()
     }
 
     fn vlan(&self) -> Option<VlanTag> {
-        let status = self.word(PACKET_STATUS)?;
-        let kind = match status & STATUS_TAG_KIND {
+        let status = self.u32_at(PACKET_STATUS)?;
+        let kind = match status & STATUS_VLAN_TPID_VALID {
             0 => EtherType::VLAN,
-            _ => EtherType(self.half(PACKET_TAG_KIND)?),
+            _ => EtherType(self.u16_at(PACKET_VLAN_TPID)?),
         };
         // The tag has 16 bits, in a field of 32.
-        let tag = u16::try_from(self.word(PACKET_TAG)? & 0xffff).ok()?;
-        (status & STATUS_TAG != 0).then(|| VlanTag::read(kind, tag))
+        let tag = u16::try_from(self.u32_at(PACKET_VLAN_TCI)? & 0xffff).ok()?;
+        (status & STATUS_VLAN_VALID != 0).then(|| VlanTag::read(kind, tag))
     }
 }
 
@@ -289,14 +289,14 @@ impl<'a> Iterator for Packets<'a> {
     fn next(&mut self) -> Option<Captured<'a>> {
         self.left = self.left.checked_sub(1)?;
         let header = self.block.get(self.at..)?;
-        let start = usize::from(self.half(PACKET_START)?);
-        let kept = self.word(PACKET_KEPT)? as usize;
+        let start = usize::from(self.u16_at(PACKET_START)?);
+        let kept = self.u32_at(PACKET_SNAPLEN)? as usize;
         let bytes = header.get(start..start.checked_add(kept)?)?;
-        let time = Duration::from_secs(u64::from(self.word(PACKET_SECONDS)?))
-            + Duration::from_nanos(u64::from(self.word(PACKET_NANOSECONDS)?));
-        let original_len = self.word(PACKET_LEN)?;
+        let time = Duration::from_secs(u64::from(self.u32_at(PACKET_SECONDS)?))
+            + Duration::from_nanos(u64::from(self.u32_at(PACKET_NANOSECONDS)?));
+        let original_len = self.u32_at(PACKET_LEN)?;
         let vlan = self.vlan();
-        let next = self.word(PACKET_NEXT)? as usize;
+        let next = self.u32_at(PACKET_NEXT)? as usize;
         if next == 0 {
             self.left = 0;
         }
@@ -321,7 +321,7 @@ mod tests {
             let next = if n + 1 == packets.len() { 0 } else { (82 + len).next_multiple_of(16) };
             let mut bytes = Vec::new();
             // The second one has a tag.
-            let status = if n == 1 { STATUS_TAG | STATUS_TAG_KIND } else { 1 };
+            let status = if n == 1 { STATUS_VLAN_VALID | STATUS_VLAN_TPID_VALID } else { 1 };
             for word in [next, 5, 7, len, len + 1, status] {
                 bytes.extend(word.to_ne_bytes());
             }

@@ -29,12 +29,12 @@ impl BatchReceiver {
     /// [`PacketError::Io`], and [`PacketError::Buffer`] if the pool is exhausted. Drop some packets then: the next call returns the
     /// datagrams that were held back.
     pub fn recv_batch(&mut self, at_most: Duration) -> Result<Vec<ReceivedPacket>, PacketError> {
-        let count = match self.held_back() {
+        let count = match self.pending_datagrams() {
             0 => self.receive(at_most)?,
             count => count,
         };
         let mut packets = Vec::with_capacity(count);
-        let shared = self.share_marked(|data, from, truncated| {
+        let shared = self.share_with_truncation(|data, from, truncated| {
             packets.push(ReceivedPacket { data, from, truncated });
         });
         match shared {

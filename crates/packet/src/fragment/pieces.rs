@@ -73,7 +73,8 @@ impl PartialDatagram {
         }
         // The whole packet gets the header of the first fragment, which may be longer than the others.
         let header = if start == 0 { fragment.header } else { &self.header };
-        if self.list.len() >= max_fragments || counted(header) + last.max(end) > MAX_LEN {
+        if self.list.len() >= max_fragments || counted_header_len(header) + last.max(end) > MAX_LEN
+        {
             return AddOutcome::Oversized;
         }
         if !fragment.more {
@@ -89,10 +90,10 @@ impl PartialDatagram {
     }
 
     /// Returns the whole packet, if it is complete.
-    pub(super) fn whole(&self) -> Option<Bytes> {
+    pub(super) fn try_assemble(&self) -> Option<Bytes> {
         // The fragments do not overlap, so the packet is complete if the number of bytes is right.
         let payloads = self.list.iter().map(|piece| &piece.bytes[..]);
-        (self.end == Some(self.bytes)).then(|| join(&self.header, payloads))
+        (self.end == Some(self.bytes)).then(|| assemble_packet(&self.header, payloads))
     }
 }
 
@@ -103,7 +104,7 @@ impl Piece {
 }
 
 /// Returns how many bytes of `header` count towards the IP length field: all for IPv4, but only the extension headers for IPv6.
-pub(super) fn counted(header: &[u8]) -> usize {
+pub(super) fn counted_header_len(header: &[u8]) -> usize {
     match header.first() {
         Some(first) if first >> 4 == 6 => header.len() - Ipv6::HEADER_BYTES,
         _ => header.len(),
@@ -111,13 +112,16 @@ pub(super) fn counted(header: &[u8]) -> usize {
 }
 
 /// Makes a packet from the header of a fragment and the whole payload, and corrects lengths and checksum.
-pub(super) fn join<'a>(header: &[u8], payloads: impl Iterator<Item = &'a [u8]> + Clone) -> Bytes {
+pub(super) fn assemble_packet<'a>(
+    header: &[u8],
+    payloads: impl Iterator<Item = &'a [u8]> + Clone,
+) -> Bytes {
     let payload: usize = payloads.clone().map(<[u8]>::len).sum();
     let mut whole = BytesMut::with_capacity(header.len() + payload);
     whole.extend_from_slice(header);
     payloads.for_each(|payload| whole.extend_from_slice(payload));
     // It fits the field, as was checked when the fragments were added.
-    let len = u16::try_from(counted(header) + payload).unwrap_or(u16::MAX);
+    let len = u16::try_from(counted_header_len(header) + payload).unwrap_or(u16::MAX);
     if header[0] >> 4 == 6 {
         whole[4..6].copy_from_slice(&len.to_be_bytes());
         return whole.freeze();

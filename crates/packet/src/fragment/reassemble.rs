@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::pieces::{AddOutcome, Fragment, PartialDatagram, counted, join};
-use super::rules::{broken, check_extent, header_chain};
+use super::pieces::{AddOutcome, Fragment, PartialDatagram, assemble_packet, counted_header_len};
+use super::rules::{bad_field, check_extent, header_chain_len};
 use crate::error::PacketError;
 use crate::view::{ExtensionHeader, Ipv4, Ipv6};
 
@@ -47,7 +47,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    fn age(&self, from: IpAddr) -> Duration {
+    fn max_age(&self, from: IpAddr) -> Duration {
         if from.is_ipv4() { self.age_v4 } else { self.age_v6 }
     }
 }
@@ -179,7 +179,7 @@ impl Reassembler {
             payload: ip.payload(),
         };
         let checked = ip.verify_checksum().and_then(|()| check(&fragment));
-        self.refuse(checked)?;
+        self.count_if_refused(checked)?;
         Ok(self.add(key, &fragment, now))
     }
 
@@ -218,19 +218,22 @@ impl Reassembler {
         let mut unfragmented = [0; 256];
         let header = unfragmented
             .get_mut(..end)
-            .ok_or_else(|| broken("header length", end, "is more than is kept of a fragment"));
-        let header = self.refuse(header)?;
+            .ok_or_else(|| bad_field("header length", end, "is more than is kept of a fragment"));
+        let header = self.count_if_refused(header)?;
         header.copy_from_slice(&packet[..end]);
         header[last] = found.next_header;
         let fragment =
             Fragment { header, offset: found.offset, more: found.more, payload: headers.rest() };
-        let first = if found.offset == 0 { header_chain(headers).map(drop) } else { Ok(()) };
+        let first = if found.offset == 0 { header_chain_len(headers).map(drop) } else { Ok(()) };
         if found.offset == 0 && !found.more {
-            self.refuse(first)?;
+            self.count_if_refused(first)?;
             self.stats.completed += 1;
-            return Ok(Outcome::Complete(join(fragment.header, [fragment.payload].into_iter())));
+            return Ok(Outcome::Complete(assemble_packet(
+                fragment.header,
+                [fragment.payload].into_iter(),
+            )));
         }
-        self.refuse(first.and_then(|()| check(&fragment)))?;
+        self.count_if_refused(first.and_then(|()| check(&fragment)))?;
         Ok(self.add(key, &fragment, now))
     }
 
@@ -265,7 +268,7 @@ impl Reassembler {
         let limits = self.limits;
         let mut next: Option<Duration> = None;
         self.waiting.retain(|key, datagram| {
-            let due = datagram.since.saturating_add(limits.age(key.from));
+            let due = datagram.since.saturating_add(limits.max_age(key.from));
             if now <= due {
                 next = Some(next.map_or(due, |next| next.min(due)));
                 return true;
@@ -280,7 +283,7 @@ impl Reassembler {
     }
 
     /// Passes on the result of a check, and counts an error as a refused fragment.
-    fn refuse<T>(&mut self, checked: Result<T, PacketError>) -> Result<T, PacketError> {
+    fn count_if_refused<T>(&mut self, checked: Result<T, PacketError>) -> Result<T, PacketError> {
         self.stats.refused += u64::from(checked.is_err());
         checked
     }
@@ -289,7 +292,7 @@ impl Reassembler {
         self.expire(now);
         if !self.waiting.contains_key(&key) {
             self.make_room(key.from);
-            let due = now.saturating_add(self.limits.age(key.from));
+            let due = now.saturating_add(self.limits.max_age(key.from));
             self.due = Some(self.due.map_or(due, |next| next.min(due)));
         }
         let datagram = self.waiting.entry(key).or_insert_with(|| Datagram {
@@ -301,7 +304,7 @@ impl Reassembler {
         let added = pieces.add(fragment, self.limits.fragments);
         match added {
             AddOutcome::Kept => {
-                if let Some(whole) = pieces.whole() {
+                if let Some(whole) = pieces.try_assemble() {
                     self.bytes -= before;
                     self.waiting.remove(&key);
                     self.stats.completed += 1;
@@ -390,5 +393,5 @@ impl Datagram {
 /// Validates a fragment's offset and length.
 fn check(fragment: &Fragment<'_>) -> Result<(), PacketError> {
     let Fragment { header, offset, more, payload } = *fragment;
-    check_extent(offset, payload.len(), more, counted(header))
+    check_extent(offset, payload.len(), more, counted_header_len(header))
 }

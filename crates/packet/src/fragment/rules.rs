@@ -13,17 +13,17 @@ pub(super) fn check_extent(
     counted: usize,
 ) -> Result<(), PacketError> {
     if len == 0 {
-        return Err(broken("length", len, "must be at least one byte"));
+        return Err(bad_field("length", len, "must be at least one byte"));
     }
     if more && !len.is_multiple_of(8) {
-        return Err(broken(
+        return Err(bad_field(
             "length",
             len,
             "must be a multiple of eight in all fragments but the last",
         ));
     }
     if counted + offset + len > MAX_LEN {
-        return Err(broken("end", offset + len, "is beyond the longest packet"));
+        return Err(bad_field("end", offset + len, "is beyond the longest packet"));
     }
     Ok(())
 }
@@ -36,13 +36,13 @@ pub(super) fn check_extent(
 ///
 /// # Errors
 /// [`PacketError::BadField`] when the bytes end before the chain does, and for a fragment within a fragment.
-pub(super) fn header_chain(mut headers: ExtensionHeaders<'_>) -> Result<usize, PacketError> {
+pub(super) fn header_chain_len(mut headers: ExtensionHeaders<'_>) -> Result<usize, PacketError> {
     let all = headers.rest().len();
-    let cut = || broken("header chain", all, "ends before the upper layer's header does");
+    let cut = || bad_field("header chain", all, "ends before the upper layer's header does");
     for header in headers.by_ref() {
         match header {
             Ok(ExtensionHeader::Fragment(_)) => {
-                return Err(broken("next header", 44, "must not be a fragment header again"));
+                return Err(bad_field("next header", 44, "must not be a fragment header again"));
             }
             Ok(_) => {}
             Err(PacketError::Truncated { .. }) => return Err(cut()),
@@ -60,6 +60,6 @@ pub(super) fn header_chain(mut headers: ExtensionHeaders<'_>) -> Result<usize, P
 }
 
 #[cold]
-pub(super) fn broken(field: &'static str, value: usize, rule: &'static str) -> PacketError {
+pub(super) fn bad_field(field: &'static str, value: usize, rule: &'static str) -> PacketError {
     PacketError::BadField { layer: "fragment", field, value: value as u64, rule }
 }

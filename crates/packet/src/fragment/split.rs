@@ -1,7 +1,7 @@
 //! Splits packets into fragments that fit a link.
 use bytes::BytesMut;
 
-use super::rules::{broken, check_extent, header_chain};
+use super::rules::{bad_field, check_extent, header_chain_len};
 use crate::checksum::checksum;
 use crate::error::PacketError;
 use crate::view::{ExtensionHeader, ExtensionHeaders, Ipv4, Ipv6};
@@ -46,7 +46,7 @@ pub fn fragment_v4(
     if ip.is_fragment() {
         check_extent(ip.fragment_offset(), payload.len(), ip.more_fragments(), ip.header().len())?;
     }
-    let copied = copied_options(&ip)?;
+    let copied = later_fragment_header(&ip)?;
     let mut at = 0;
     // At least one fragment, because the headers alone may be too long.
     while at == 0 || at < payload.len() {
@@ -88,7 +88,7 @@ impl Header {
 }
 
 /// Builds the IPv4 header for fragments after the first. It keeps only the options whose copy flag is set.
-fn copied_options(ip: &Ipv4<'_>) -> Result<Header, PacketError> {
+fn later_fragment_header(ip: &Ipv4<'_>) -> Result<Header, PacketError> {
     const COPIED: u8 = 0x80;
     let mut header = Header { bytes: [0; 60], len: 20 };
     header.bytes[..20].copy_from_slice(&ip.header()[..20]);
@@ -135,16 +135,16 @@ pub fn fragment_v6(
         send(packet);
         return Ok(());
     }
-    let Repeated { len, last, behind } = repeated(&ip)?;
+    let Repeated { len, last, behind } = find_repeated_headers(&ip)?;
     let (repeated, payload) = packet.split_at(len);
     let room = mtu.saturating_sub(len + 8) / 8 * 8;
     if room == 0 {
         return Err(PacketError::TooLong { layer: "ipv6", len: total, max: mtu });
     }
     let next = behind.next_header();
-    let chain = header_chain(behind)?;
+    let chain = header_chain_len(behind)?;
     if chain > room {
-        return Err(broken("header chain", chain, "must fit the first fragment (RFC 7112)"));
+        return Err(bad_field("header chain", chain, "must fit the first fragment (RFC 7112)"));
     }
     let mut at = 0;
     while at < payload.len() {
@@ -176,7 +176,7 @@ struct Repeated<'a> {
     behind: ExtensionHeaders<'a>,
 }
 
-fn repeated<'a>(ip: &Ipv6<'a>) -> Result<Repeated<'a>, PacketError> {
+fn find_repeated_headers<'a>(ip: &Ipv6<'a>) -> Result<Repeated<'a>, PacketError> {
     let mut headers = ip.extensions();
     let mut len = Ipv6::HEADER_BYTES;
     let mut found = Repeated { len, last: 6, behind: headers.clone() };

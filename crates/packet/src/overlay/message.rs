@@ -66,15 +66,15 @@ impl<'a> Message<'a> {
         };
         let [.., kind, subtype] = *header;
         if field(header, 12) != MARKER {
-            return Err(wrong("marker", be16(header, 12), "must be 0x3030"));
+            return Err(bad_field("marker", be16(header, 12), "must be 0x3030"));
         }
         let packet = match (kind, subtype) {
             (0, 0) => PacketType::Control(Control::Heartbeat(Heartbeat::parse(body)?)),
             (0, 1) => PacketType::Control(Control::HeartbeatReply(HeartbeatReply::parse(body)?)),
             (1, 0) => PacketType::Data(Data::ToUpstream(ToUpstream::parse(body)?)),
             (1, 1) => PacketType::Data(Data::ToDownstream(ToDownstream::parse(body)?)),
-            (0 | 1, other) => return Err(wrong("subtype", other.into(), "must be 0 or 1")),
-            (other, _) => return Err(wrong("type", other.into(), "must be 0 or 1")),
+            (0 | 1, other) => return Err(bad_field("subtype", other.into(), "must be 0 or 1")),
+            (other, _) => return Err(bad_field("type", other.into(), "must be 0 or 1")),
         };
         let to = MacAddr(field(header, 0));
         let from = MacAddr(field(header, 6));
@@ -152,23 +152,23 @@ impl<'a> Message<'a> {
     fn with_head<R>(&self, put: impl FnOnce(&[u8]) -> R) -> R {
         match &self.packet {
             PacketType::Control(Control::Heartbeat(heartbeat)) => {
-                let mut head = self.begin::<46>();
+                let mut head = self.array_with_header::<46>();
                 head[16..].copy_from_slice(&heartbeat.body());
                 put(&head)
             }
             PacketType::Control(Control::HeartbeatReply(reply)) => {
-                let mut head = self.begin::<52>();
+                let mut head = self.array_with_header::<52>();
                 head[16..46].copy_from_slice(&reply.heartbeat.body());
                 head[46..].copy_from_slice(&reply.sender.0);
                 put(&head)
             }
             PacketType::Data(Data::ToUpstream(data)) => {
-                let mut head = self.begin::<22>();
+                let mut head = self.array_with_header::<22>();
                 head[16..].copy_from_slice(&data.origin.0);
                 put(&head)
             }
             PacketType::Data(Data::ToDownstream(data)) => {
-                let mut head = self.begin::<28>();
+                let mut head = self.array_with_header::<28>();
                 head[16..22].copy_from_slice(&data.origin.0);
                 head[22..].copy_from_slice(&data.destination.0);
                 put(&head)
@@ -182,7 +182,7 @@ impl<'a> Message<'a> {
         clippy::inline_always,
         reason = "the size and the tags are known only where this is inlined"
     )]
-    fn begin_flat(&self, body_bytes: usize) -> Vec<u8> {
+    fn vec_with_header(&self, body_bytes: usize) -> Vec<u8> {
         let [kind, subtype] = self.packet.tags();
         let mut flat = Vec::with_capacity(HEADER_BYTES + body_bytes);
         flat.extend_from_slice(&self.to.0);
@@ -194,9 +194,9 @@ impl<'a> Message<'a> {
     /// Returns an `N`-byte array that starts with the encoded header. The header is written as one `u128`, because reading whole words
     /// after several smaller writes would cause store-forwarding stalls.
     #[inline]
-    fn begin<const N: usize>(&self) -> [u8; N] {
-        let to = u128::from(self.to.number());
-        let from = u128::from(self.from.number());
+    fn array_with_header<const N: usize>(&self) -> [u8; N] {
+        let to = u128::from(self.to.to_u64());
+        let from = u128::from(self.from.to_u64());
         let [kind, subtype] = self.packet.tags();
         let [m0, m1] = MARKER;
         let rest = u128::from(u32::from_le_bytes([m0, m1, kind, subtype]));
@@ -226,25 +226,25 @@ impl From<&Message<'_>> for Vec<u8> {
         // field waits on the stack during the allocation, and the checks of the capacity vanish.
         match &message.packet {
             PacketType::Control(Control::Heartbeat(heartbeat)) => {
-                let mut flat = message.begin_flat(Heartbeat::BODY_BYTES);
+                let mut flat = message.vec_with_header(Heartbeat::BODY_BYTES);
                 flat.extend_from_slice(&heartbeat.body());
                 flat
             }
             PacketType::Control(Control::HeartbeatReply(reply)) => {
-                let mut flat = message.begin_flat(HeartbeatReply::BODY_BYTES);
+                let mut flat = message.vec_with_header(HeartbeatReply::BODY_BYTES);
                 flat.extend_from_slice(&reply.heartbeat.body());
                 flat.extend_from_slice(&reply.sender.0);
                 flat
             }
-            PacketType::Data(data) => flat_data(message, data),
+            PacketType::Data(data) => encode_data_message(message, data),
         }
     }
 }
 
 /// Encodes a data message. This is a separate function, which keeps the conversion of control
 /// messages short enough to be inlined.
-fn flat_data(message: &Message<'_>, data: &Data<'_>) -> Vec<u8> {
-    let mut flat = message.begin_flat(message.wire_size() - HEADER_BYTES);
+fn encode_data_message(message: &Message<'_>, data: &Data<'_>) -> Vec<u8> {
+    let mut flat = message.vec_with_header(message.wire_size() - HEADER_BYTES);
     match data {
         Data::ToUpstream(data) => flat.extend_from_slice(&data.origin.0),
         Data::ToDownstream(data) => {
@@ -257,6 +257,6 @@ fn flat_data(message: &Message<'_>, data: &Data<'_>) -> Vec<u8> {
 }
 
 #[cold]
-fn wrong(field: &'static str, value: u16, rule: &'static str) -> PacketError {
+fn bad_field(field: &'static str, value: u16, rule: &'static str) -> PacketError {
     PacketError::BadField { layer: LAYER, field, value: u64::from(value), rule }
 }

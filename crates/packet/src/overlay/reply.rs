@@ -41,7 +41,7 @@ pub enum ReplyType {
 }
 
 /// Maximum number of slices that a vectored write can use without a heap allocation. This is enough for every overlay message.
-const ON_STACK: usize = 16;
+const MAX_STACK_SLICES: usize = 16;
 
 impl ReplyType {
     /// Where the reply is sent.
@@ -75,10 +75,10 @@ impl ReplyType {
             }
             Self::Wire(pieces) | Self::Tap(pieces) => pieces,
         };
-        if pieces.len() > ON_STACK {
+        if pieces.len() > MAX_STACK_SLICES {
             return send(&pieces.iter().map(|piece| IoSlice::new(piece)).collect::<Vec<_>>());
         }
-        let mut slices = [IoSlice::new(&[]); ON_STACK];
+        let mut slices = [IoSlice::new(&[]); MAX_STACK_SLICES];
         for (slice, piece) in slices.iter_mut().zip(pieces) {
             *slice = IoSlice::new(piece);
         }

@@ -1,7 +1,7 @@
 //! ARP for IPv4 over Ethernet (RFC 826).
 use std::net::Ipv4Addr;
 
-use super::{Fault, bad, truncated};
+use super::{Fault, bad_field, truncated};
 use crate::addr::MacAddr;
 use crate::error::PacketError;
 use crate::field::{be16, be32, field};
@@ -26,12 +26,12 @@ impl<'a> Arp<'a> {
             bytes.first_chunk::<28>().ok_or_else(|| E::of(|| truncated(LAYER, 28, bytes.len())))?;
         if be32(header, 0) != 0x0001_0800 {
             return Err(E::of(|| {
-                bad(LAYER, "address types", be32(header, 0), "must be IPv4 over Ethernet")
+                bad_field(LAYER, "address types", be32(header, 0), "must be IPv4 over Ethernet")
             }));
         }
         if be16(header, 4) != 0x0604 {
             return Err(E::of(|| {
-                bad(LAYER, "address lengths", be16(header, 4), "must be 6 and 4")
+                bad_field(LAYER, "address lengths", be16(header, 4), "must be 6 and 4")
             }));
         }
         Ok(Self(header))

@@ -97,13 +97,13 @@ impl<'a> Ethernet<'a> {
         }
         let ether_type = EtherType(be16(header, 12));
         if ether_type.is_tag() {
-            return Self::tagged(header, payload);
+            return Self::parse_tagged(header, payload);
         }
         Ok(Self { header, tags: &[], ether_type, payload })
     }
 
     #[inline]
-    fn tagged<E: Fault>(header: &'a [u8; 14], behind: &'a [u8]) -> Result<Self, E> {
+    fn parse_tagged<E: Fault>(header: &'a [u8; 14], behind: &'a [u8]) -> Result<Self, E> {
         let mut ether_type = EtherType(be16(header, 12));
         let mut len = 0;
         while ether_type.is_tag() && len < MAX_TAG_BYTES {

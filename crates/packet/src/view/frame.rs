@@ -73,13 +73,13 @@ impl<'a> Frame<'a> {
     /// Returns the error of the first layer that is truncated or invalid.
     #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PacketError> {
-        Self::check(bytes).map_err(|SilentFault| Self::fault(bytes))
+        Self::check(bytes).map_err(|SilentFault| Self::diagnose_error(bytes))
     }
 
     /// Parses an invalid frame again to get a detailed error, which the fast path does not build.
     #[cold]
     #[inline(never)]
-    fn fault(bytes: &[u8]) -> PacketError {
+    fn diagnose_error(bytes: &[u8]) -> PacketError {
         match Frame::check(bytes) {
             Err(error) => error,
             // Unreachable, because the same checks have failed before.
@@ -92,8 +92,8 @@ impl<'a> Frame<'a> {
         let ethernet = Ethernet::check(bytes)?;
         let payload = ethernet.payload();
         let (network, transport) = match ethernet.ether_type() {
-            EtherType::IPV4 => Self::ipv4(payload)?,
-            EtherType::IPV6 => Self::ipv6(payload)?,
+            EtherType::IPV4 => Self::parse_ipv4(payload)?,
+            EtherType::IPV6 => Self::parse_ipv6(payload)?,
             EtherType::ARP => (Network::Arp(Arp::check(payload)?), Transport::None),
             _ => (Network::Other(payload), Transport::None),
         };
@@ -101,7 +101,7 @@ impl<'a> Frame<'a> {
     }
 
     #[inline(always)]
-    fn ipv4<E: Fault>(bytes: &'a [u8]) -> Result<(Network<'a>, Transport<'a>), E> {
+    fn parse_ipv4<E: Fault>(bytes: &'a [u8]) -> Result<(Network<'a>, Transport<'a>), E> {
         let ip = Ipv4::check(bytes)?;
         let transport = if ip.is_fragment() {
             Transport::Fragment(ip.payload())
@@ -112,7 +112,7 @@ impl<'a> Frame<'a> {
     }
 
     #[inline(always)]
-    fn ipv6<E: Fault>(bytes: &'a [u8]) -> Result<(Network<'a>, Transport<'a>), E> {
+    fn parse_ipv6<E: Fault>(bytes: &'a [u8]) -> Result<(Network<'a>, Transport<'a>), E> {
         let ip = Ipv6::check(bytes)?;
         let transport = match ip.check_upper()? {
             // An atomic fragment (RFC 6946) is a whole packet.

@@ -1,5 +1,5 @@
 //! ICMP (RFC 792) and ICMPv6 (RFC 4443).
-use super::{Addresses, Fault, protocol, truncated, verified};
+use super::{Addresses, Fault, protocol, require_valid_checksum, truncated};
 use crate::checksum::checksum;
 use crate::error::PacketError;
 use crate::field::be16;
@@ -96,6 +96,6 @@ impl<'a> Icmp<'a> {
             IcmpVersion::V4 => checksum(self.message),
             IcmpVersion::V6 => addresses.checksum(protocol::ICMPV6, self.message),
         };
-        verified("icmp", self.checksum(), sum)
+        require_valid_checksum("icmp", self.checksum(), sum)
     }
 }

@@ -1,7 +1,7 @@
 //! IPv4 (RFC 791).
 use std::net::Ipv4Addr;
 
-use super::{Addresses, Fault, bad, truncated, verified};
+use super::{Addresses, Fault, bad_field, require_valid_checksum, truncated};
 use crate::checksum::checksum;
 use crate::error::PacketError;
 use crate::field::{be16, field};
@@ -36,13 +36,13 @@ impl<'a> Ipv4<'a> {
             bytes.first_chunk::<20>().ok_or_else(|| E::of(|| truncated(LAYER, 20, bytes.len())))?;
         // Version and header length are in one byte, and are checked together.
         if !(0x45..=0x4f).contains(&fixed[0]) {
-            return Err(E::of(|| Self::wrong_start(fixed[0])));
+            return Err(E::of(|| Self::first_byte_error(fixed[0])));
         }
         let header_len = usize::from(fixed[0] & 0x0f) * 4;
         let total = usize::from(be16(fixed, 2));
         if total < header_len {
             return Err(E::of(|| {
-                bad(LAYER, "total length", total as u64, "is less than the header's")
+                bad_field(LAYER, "total length", total as u64, "is less than the header's")
             }));
         }
         let packet =
@@ -54,12 +54,12 @@ impl<'a> Ipv4<'a> {
     }
 
     #[cold]
-    fn wrong_start(first: u8) -> PacketError {
+    fn first_byte_error(first: u8) -> PacketError {
         if first >> 4 == 4 {
             let len = u64::from(first & 0x0f) * 4;
-            bad(LAYER, "header length", len, "must be at least 20")
+            bad_field(LAYER, "header length", len, "must be at least 20")
         } else {
-            bad(LAYER, "version", first >> 4, "must be 4")
+            bad_field(LAYER, "version", first >> 4, "must be 4")
         }
     }
 
@@ -159,7 +159,7 @@ impl<'a> Ipv4<'a> {
     /// # Errors
     /// [`PacketError::Checksum`].
     pub fn verify_checksum(&self) -> Result<(), PacketError> {
-        verified(LAYER, self.checksum(), checksum(self.header))
+        require_valid_checksum(LAYER, self.checksum(), checksum(self.header))
     }
 }
 
@@ -215,7 +215,7 @@ fn split_option<'a>(
 ) -> Result<(&'a [u8], &'a [u8]), PacketError> {
     let len = *bytes.get(1).ok_or_else(|| truncated(layer, 2, bytes.len()))?;
     if len < 2 {
-        return Err(bad(layer, "length", len, "must be at least 2"));
+        return Err(bad_field(layer, "length", len, "must be at least 2"));
     }
     let (option, rest) = bytes
         .split_at_checked(usize::from(len))

@@ -1,7 +1,7 @@
 //! IPv6 and its extension headers (RFC 8200).
 use std::net::Ipv6Addr;
 
-use super::{Addresses, Fault, bad, truncated};
+use super::{Addresses, Fault, bad_field, truncated};
 use crate::error::PacketError;
 use crate::field::{be16, be32, field};
 
@@ -44,7 +44,7 @@ impl<'a> Ipv6<'a> {
             .split_first_chunk::<40>()
             .ok_or_else(|| E::of(|| truncated(LAYER, 40, bytes.len())))?;
         if fixed[0] >> 4 != 6 {
-            return Err(E::of(|| bad(LAYER, "version", fixed[0] >> 4, "must be 6")));
+            return Err(E::of(|| bad_field(LAYER, "version", fixed[0] >> 4, "must be 6")));
         }
         let len = usize::from(be16(fixed, 4));
         let payload =
@@ -114,7 +114,7 @@ impl<'a> Ipv6<'a> {
     #[inline]
     pub(super) fn check_upper<E: Fault>(&self) -> Result<(Option<Ipv6Fragment>, u8, &'a [u8]), E> {
         if is_extension(self.next_header()) {
-            self.pass_over()
+            self.skip_extensions()
         } else {
             Ok((None, self.next_header(), self.payload))
         }
@@ -122,7 +122,7 @@ impl<'a> Ipv6<'a> {
 
     /// Skips the extension headers. Few packets have any, so this function is kept out of line to keep the fast path short.
     #[inline(never)]
-    fn pass_over<E: Fault>(&self) -> Result<(Option<Ipv6Fragment>, u8, &'a [u8]), E> {
+    fn skip_extensions<E: Fault>(&self) -> Result<(Option<Ipv6Fragment>, u8, &'a [u8]), E> {
         let mut headers = self.extensions();
         let mut fragment: Option<Ipv6Fragment> = None;
         for header in headers.by_ref() {
@@ -202,7 +202,7 @@ impl<'a> ExtensionHeaders<'a> {
     fn read(&mut self) -> Result<ExtensionHeader<'a>, PacketError> {
         const LAYER: &str = "ipv6 extension header";
         if self.seen == MAX_EXTENSIONS {
-            return Err(bad(
+            return Err(bad_field(
                 LAYER,
                 "count",
                 self.seen as u64 + 1,

@@ -60,12 +60,12 @@ impl Addresses {
     /// Computes the checksum of a transport packet between these addresses; 0 if the packet contains its correct checksum.
     pub(crate) fn checksum(&self, protocol: u8, packet: &[u8]) -> u16 {
         let mut sum = Checksum::new();
-        self.add_pseudo(&mut sum, protocol, packet.len());
+        self.add_pseudo_header(&mut sum, protocol, packet.len());
         sum.add(packet);
         sum.finish()
     }
 
-    pub(crate) fn add_pseudo(&self, sum: &mut Checksum, protocol: u8, len: usize) {
+    pub(crate) fn add_pseudo_header(&self, sum: &mut Checksum, protocol: u8, len: usize) {
         match *self {
             Self::V4 { from, to } => {
                 sum.add_pseudo_v4(from, to, protocol, u16::try_from(len).unwrap_or(u16::MAX));
@@ -106,7 +106,7 @@ fn truncated(layer: &'static str, needed: usize, have: usize) -> PacketError {
 }
 
 #[cold]
-fn bad(
+fn bad_field(
     layer: &'static str,
     field: &'static str,
     value: impl Into<u64>,
@@ -117,7 +117,7 @@ fn bad(
 
 /// Returns a checksum error unless `sum` is 0. `sum` is the checksum over the packet including its checksum field, and `found` is that
 /// field's value.
-fn verified(layer: &'static str, found: u16, sum: u16) -> Result<(), PacketError> {
+fn require_valid_checksum(layer: &'static str, found: u16, sum: u16) -> Result<(), PacketError> {
     if sum == 0 {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! TCP (RFC 9293).
 use super::ipv4::next_option;
-use super::{Addresses, Fault, bad, protocol, truncated, verified};
+use super::{Addresses, Fault, bad_field, protocol, require_valid_checksum, truncated};
 use crate::error::PacketError;
 use crate::field::{be16, be32};
 
@@ -69,7 +69,7 @@ impl<'a> Tcp<'a> {
         let header_len = usize::from(fixed[12] >> 4) * 4;
         if header_len < Self::HEADER_BYTES {
             return Err(E::of(|| {
-                bad(LAYER, "data offset", header_len as u64, "must be at least 20")
+                bad_field(LAYER, "data offset", header_len as u64, "must be at least 20")
             }));
         }
         if header_len > bytes.len() {
@@ -142,7 +142,7 @@ impl<'a> Tcp<'a> {
     /// [`PacketError::Checksum`].
     pub fn verify_checksum(&self, addresses: &Addresses) -> Result<(), PacketError> {
         let sum = addresses.checksum(protocol::TCP, self.segment);
-        verified(LAYER, self.checksum(), sum)
+        require_valid_checksum(LAYER, self.checksum(), sum)
     }
 }
 

@@ -1,5 +1,5 @@
 //! UDP (RFC 768).
-use super::{Addresses, Fault, bad, protocol, truncated, verified};
+use super::{Addresses, Fault, bad_field, protocol, require_valid_checksum, truncated};
 use crate::checksum::Checksum;
 use crate::error::PacketError;
 use crate::field::be16;
@@ -34,14 +34,14 @@ impl<'a> Udp<'a> {
         let len = usize::from(be16(header, 4));
         // A length below that of the header wraps around to more than any payload, so one check finds both errors.
         let payload = behind.get(..len.wrapping_sub(Self::HEADER_BYTES));
-        let payload = payload.ok_or_else(|| E::of(|| Self::wrong_length(len, bytes.len())))?;
+        let payload = payload.ok_or_else(|| E::of(|| Self::length_error(len, bytes.len())))?;
         Ok(Self { header, payload })
     }
 
     #[cold]
-    fn wrong_length(len: usize, have: usize) -> PacketError {
+    fn length_error(len: usize, have: usize) -> PacketError {
         if len < Self::HEADER_BYTES {
-            bad(LAYER, "length", len as u64, "must be at least 8")
+            bad_field(LAYER, "length", len as u64, "must be at least 8")
         } else {
             truncated(LAYER, len, have)
         }
@@ -79,10 +79,18 @@ impl<'a> Udp<'a> {
             return Ok(());
         }
         let mut sum = Checksum::new();
-        addresses.add_pseudo(&mut sum, protocol::UDP, Self::HEADER_BYTES + self.payload.len());
+        addresses.add_pseudo_header(
+            &mut sum,
+            protocol::UDP,
+            Self::HEADER_BYTES + self.payload.len(),
+        );
         sum.add(self.header);
         sum.add(self.payload);
         let sum = sum.finish();
-        verified(LAYER, self.checksum(), if self.checksum() == 0 { sum.max(1) } else { sum })
+        require_valid_checksum(
+            LAYER,
+            self.checksum(),
+            if self.checksum() == 0 { sum.max(1) } else { sum },
+        )
     }
 }
