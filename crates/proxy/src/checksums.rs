@@ -79,7 +79,7 @@ impl RightSums {
     }
 
     /// A check that begins with the first byte of the range.
-    pub(crate) fn check(self) -> SumCheck {
+    pub(crate) fn into_check(self) -> SumCheck {
         SumCheck { right: self, at: 0, slice: SliceSum::new(), group: 0 }
     }
 }
@@ -89,7 +89,7 @@ impl SumCheck {
     #[must_use]
     pub(crate) fn accepts(&mut self, mut bytes: &[u8]) -> bool {
         let RightSums { slice_len, group_len, .. } = self.right;
-        if bytes.len() as u64 > self.left() {
+        if bytes.len() as u64 > self.remaining() {
             return false;
         }
         while !bytes.is_empty() {
@@ -99,10 +99,10 @@ impl SumCheck {
             self.slice.update(in_slice);
             self.at += in_slice.len() as u64;
             bytes = rest;
-            if in_slice.len() == room || self.left() == 0 {
+            if in_slice.len() == room || self.remaining() == 0 {
                 self.group = fold(self.group, self.slice.take());
             }
-            if self.is_settled()
+            if self.is_at_boundary()
                 && self.right.sums.get(index) != Some(&std::mem::take(&mut self.group))
             {
                 return false;
@@ -112,18 +112,18 @@ impl SumCheck {
     }
 
     /// Whether the position is at a checksum boundary, so that all bytes fed so far have been checked.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.at.is_multiple_of(self.right.group_len) || self.left() == 0
+    pub(crate) fn is_at_boundary(&self) -> bool {
+        self.at.is_multiple_of(self.right.group_len) || self.remaining() == 0
     }
 
-    /// Moves to `offset` in the body. The check stays valid only if `offset` is a checksum boundary (see [`Self::is_settled`]).
+    /// Moves to `offset` in the body. The check stays valid only if `offset` is a checksum boundary (see [`Self::is_at_boundary`]).
     pub(crate) fn seek(&mut self, offset: u64) {
         self.at = offset.saturating_sub(self.right.bytes.start);
         self.group = 0;
         self.slice.take();
     }
 
-    fn left(&self) -> u64 {
+    fn remaining(&self) -> u64 {
         (self.right.bytes.end - self.right.bytes.start).saturating_sub(self.at)
     }
 }
@@ -149,7 +149,7 @@ mod tests {
             let value = RightSums::format(&(20..20 + len as u64), 10, &sums).unwrap();
             assert!(value.len() < 40_000);
             let passes = |body: &[u8]| {
-                let mut check = RightSums::parse(&value).unwrap().check();
+                let mut check = RightSums::parse(&value).unwrap().into_check();
                 body.chunks(step).all(|chunk| check.accepts(chunk))
             };
             assert!(passes(&body) && !passes(&[&body[..], &[0]].concat()));

@@ -20,11 +20,11 @@ impl fmt::Display for NotText {
 /// Decodes UTF-8 or UTF-16 text, with or without a byte order mark.
 pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes).map(Cow::Owned),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes).map(Cow::Owned),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes).map(Cow::Owned),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes).map(Cow::Owned),
         // The same without a mark: no text has a NUL beside its first character.
-        [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes).map(Cow::Owned),
-        [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes).map(Cow::Owned),
+        [first, 0, ..] if *first != 0 => decode_utf16(bytes, u16::from_le_bytes).map(Cow::Owned),
+        [0, second, ..] if *second != 0 => decode_utf16(bytes, u16::from_be_bytes).map(Cow::Owned),
         _ => {
             let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
             str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
@@ -35,7 +35,7 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     }
 }
 
-fn utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn decode_utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<String, NotText> {
     let (units, rest) = bytes.as_chunks();
     let mut text = String::with_capacity(units.len());
     for char in char::decode_utf16(units.iter().map(|bytes| unit(*bytes))) {

@@ -1,7 +1,7 @@
 //! The one place that decides which bytes of a file a response holds, from its status, `Content-Range` and length.
 //!
 //! `settle` corrects the head of every response of a server or a member as it arrives. Afterwards a 200 has no range of bytes, and
-//! `part_of` reads that of a 206.
+//! `content_range_of` reads that of a 206.
 use std::ops::Range;
 
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
@@ -26,7 +26,7 @@ struct StatedRange {
 
 /// Whether a successful response holds less than the whole file. Earlier versions stored and served such responses with the status 200.
 pub fn is_part(status: StatusCode, fields: &HeaderMap) -> bool {
-    match StatedRange::of(fields, false) {
+    match StatedRange::from_headers(fields, false) {
         Some(stated) => status.is_success() && !stated.is_whole(length(fields)),
         None => status == StatusCode::PARTIAL_CONTENT,
     }
@@ -37,7 +37,7 @@ pub fn is_part(status: StatusCode, fields: &HeaderMap) -> bool {
 ///
 /// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. `takes_any_part` is true if the client
 /// may have selected a part without `Range`, for example with a query.
-pub(crate) fn settle(
+pub(crate) fn normalize_range(
     asked: &HeaderMap,
     head: &mut response::Parts,
     takes_any_part: bool,
@@ -47,12 +47,14 @@ pub(crate) fn settle(
     }
     let fields = &mut head.headers;
     let says_part = head.status == StatusCode::PARTIAL_CONTENT;
-    let has_range =
-        asked.get(RANGE).is_some_and(|value| after(value.as_bytes(), "bytes").is_some());
+    let has_range = asked
+        .get(RANGE)
+        .is_some_and(|value| strip_prefix_ignore_case(value.as_bytes(), "bytes").is_some());
     let may_be_part = has_range || says_part && takes_any_part;
-    let Some(stated) = StatedRange::of(fields, has_range) else {
-        let is_multipart =
-            |value: &HeaderValue| after(value.as_bytes(), "multipart/byteranges").is_some();
+    let Some(stated) = StatedRange::from_headers(fields, has_range) else {
+        let is_multipart = |value: &HeaderValue| {
+            strip_prefix_ignore_case(value.as_bytes(), "multipart/byteranges").is_some()
+        };
         if has_range && fields.get(CONTENT_TYPE).is_some_and(is_multipart) {
             head.status = StatusCode::PARTIAL_CONTENT;
         }
@@ -81,9 +83,9 @@ pub(crate) fn settle(
     Ok((len.is_none() && !is_recoded).then_some(stated_len))
 }
 
-/// Returns the `Content-Range` of a 206 that [`settle`] has normalized. Returns `None` for any other status, or if the header cannot be
-/// parsed or contradicts `Content-Length`.
-pub(crate) fn part_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentRange> {
+/// Returns the `Content-Range` of a 206 that [`normalize_range`] has normalized. Returns `None` for any other status, or if the header
+/// cannot be parsed or contradicts `Content-Length`.
+pub(crate) fn content_range_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentRange> {
     if status != StatusCode::PARTIAL_CONTENT {
         return None;
     }
@@ -95,10 +97,10 @@ pub(crate) fn part_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentR
 /// `Range` can then tell.
 pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &HeaderMap) -> bool {
     let fits = || {
-        let ranges = after(asked.as_bytes(), "bytes=")?;
+        let ranges = strip_prefix_ignore_case(asked.as_bytes(), "bytes=")?;
         let (first, last) = ranges.split(',').next()?.split_once('-')?;
         let len = length(fields)?;
-        Some(match (number(first), number(last)) {
+        Some(match (parse_number(first), parse_number(last)) {
             (None, suffix) => suffix == Some(len),
             (Some(0), last) => last?.checked_add(1)? == len,
             // The end of the file may have shortened it.
@@ -111,17 +113,19 @@ pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &Hea
 impl StatedRange {
     /// Parses a response's `Content-Range`. A value without the `bytes` unit is accepted only if `implies_bytes` is true, because it might
     /// count something else, such as table rows.
-    fn of(fields: &HeaderMap, implies_bytes: bool) -> Option<Self> {
+    fn from_headers(fields: &HeaderMap, implies_bytes: bool) -> Option<Self> {
         let value = fields.get(CONTENT_RANGE)?;
-        let text = after(value.as_bytes(), "bytes")
+        let text = strip_prefix_ignore_case(value.as_bytes(), "bytes")
             .or_else(|| value.to_str().ok().filter(|_| implies_bytes))?;
         let text = text.trim_start_matches([' ', '=', ':']);
         let (range, total) = text.split_once('/').unwrap_or((text, "*"));
         let (first, last) = range.split_once('-')?;
-        let total = number(total);
+        let total = parse_number(total);
         // Some servers repeat the end of the request's range, which may be open or beyond the file.
-        let end = number(last).map(|last| last.saturating_add(1)).into_iter().chain(total).min()?;
-        Some(Self { bytes: number(first)?..end, total }).filter(|range| !range.bytes.is_empty())
+        let end =
+            parse_number(last).map(|last| last.saturating_add(1)).into_iter().chain(total).min()?;
+        Some(Self { bytes: parse_number(first)?..end, total })
+            .filter(|range| !range.bytes.is_empty())
     }
 
     /// Whether the range, or the body length `len`, covers the whole file.
@@ -131,16 +135,16 @@ impl StatedRange {
 }
 
 /// Strips `prefix` from `text`, ignoring ASCII case.
-fn after<'a>(text: &'a [u8], prefix: &str) -> Option<&'a str> {
+fn strip_prefix_ignore_case<'a>(text: &'a [u8], prefix: &str) -> Option<&'a str> {
     let (start, rest) = text.split_at_checked(prefix.len())?;
     std::str::from_utf8(rest).ok().filter(|_| start.eq_ignore_ascii_case(prefix.as_bytes()))
 }
 
 fn length(fields: &HeaderMap) -> Option<u64> {
-    number(fields.get(CONTENT_LENGTH)?.to_str().ok()?)
+    parse_number(fields.get(CONTENT_LENGTH)?.to_str().ok()?)
 }
 
-fn number(text: &str) -> Option<u64> {
+fn parse_number(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
@@ -169,8 +173,8 @@ mod tests {
             let asked = has_range.then(|| (RANGE, HeaderValue::from_static("bytes=2-3")));
             let response = http::Response::builder().status(status).header(CONTENT_RANGE, range);
             let mut head = response.header(CONTENT_LENGTH, len).body(()).unwrap().into_parts().0;
-            let found = settle(&HeaderMap::from_iter(asked), &mut head, false).ok();
-            let bytes = part_of(head.status, &head.headers).map(|part| part.bytes());
+            let found = normalize_range(&HeaderMap::from_iter(asked), &mut head, false).ok();
+            let bytes = content_range_of(head.status, &head.headers).map(|part| part.bytes());
             assert_eq!(found.map(|_| (head.status.as_u16(), bytes)), expected, "{status} {range}");
         }
     }

@@ -13,7 +13,7 @@
 /// The prefixes of response keys.
 pub(crate) const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
 /// The separator in a content-addressed key, `ROOT#sha256:HEX`.
-pub(crate) const BLOB_START: &str = "#sha256:";
+pub(crate) const BLOB_SEPARATOR: &str = "#sha256:";
 /// The number of hexadecimal digits in the ID of a variant list or sliced body within a key.
 const NUMBER_DIGITS: usize = 16;
 /// The number of hexadecimal digits in a keyed hash within a key.
@@ -68,10 +68,10 @@ pub struct VariantKey<'a> {
 impl<'a> ResponseKey<'a> {
     /// Splits a key into its parts. Never fails: an unrecognized suffix stays part of the `stem` field.
     pub fn parse(key: &'a str) -> Self {
-        let slice = numbered_end(key, '.');
+        let slice = split_numbered_suffix(key, '.');
         let head = slice.map_or(key, |(head, ..)| head);
         let variant =
-            numbered_end(head, '-').filter(|(.., selector)| selector.len() == HASH_DIGITS);
+            split_numbered_suffix(head, '-').filter(|(.., selector)| selector.len() == HASH_DIGITS);
         let variant = variant.map(|(list, number, selector)| VariantKey { list, number, selector });
         let of_form = variant.map_or(head, |variant| variant.list);
         let (stem, form, digest) = match of_form.rsplit_once('#') {
@@ -79,7 +79,7 @@ impl<'a> ResponseKey<'a> {
                 (stem, KeyForm::Name, None)
             }
             Some((stem, part)) if part.starts_with("body-") => (stem, KeyForm::Body, None),
-            Some((stem, part)) if part.starts_with(&BLOB_START[1..]) => {
+            Some((stem, part)) if part.starts_with(&BLOB_SEPARATOR[1..]) => {
                 (stem, KeyForm::Blob, Some(part))
             }
             Some((stem, part)) if part.len() == HASH_DIGITS && is_hex(part) => {
@@ -138,7 +138,7 @@ impl<'a> ResponseKey<'a> {
 }
 
 /// Splits `{start}#{number}{separator}{digits}` into `(start, number, digits)`. Both numbers are hexadecimal.
-fn numbered_end(key: &str, separator: char) -> Option<(&str, u64, &str)> {
+fn split_numbered_suffix(key: &str, separator: char) -> Option<(&str, u64, &str)> {
     let (start, part) = key.rsplit_once('#')?;
     let (number, rest) = part.split_at_checked(NUMBER_DIGITS)?;
     let digits = rest.strip_prefix(separator).filter(|digits| is_hex(number) && is_hex(digits))?;

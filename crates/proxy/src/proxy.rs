@@ -47,7 +47,7 @@ use crate::origin::service::OriginService;
 use crate::probe::LocalCache;
 use crate::records::RecordSource;
 use crate::request::ProxyRequest;
-use crate::request::stripe::OPTIONAL;
+use crate::request::stripe::OPTIONAL_HEADER;
 use crate::route::{MirrorKeys, Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
@@ -92,11 +92,11 @@ impl Proxy {
 
     /// Replaces the routes. Current requests keep using the old ones.
     pub fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
-        self.cache.origins.prepare(&routes, tls);
+        self.cache.origins.reconfigure(&routes, tls);
         let _routing = self.routing.lock();
         let routes: Vec<_> = routes.into_iter().map(|settings| self.new_route(settings)).collect();
         let keys = self.mirror_keys(&routes.iter().collect::<Vec<_>>());
-        let routes = self.routes.load().followed_by(routes, keys);
+        let routes = self.routes.load().build_successor(routes, keys);
         warn_of_limits(&routes, &self.cache.store);
         self.routes.store(Arc::new(routes));
     }
@@ -109,7 +109,7 @@ impl Proxy {
         if !present.have_keys(&keys) {
             let routes =
                 present.iter().map(|route| self.new_route(route.settings.clone())).collect();
-            self.routes.store(Arc::new(present.followed_by(routes, keys)));
+            self.routes.store(Arc::new(present.build_successor(routes, keys)));
         }
     }
 
@@ -177,18 +177,18 @@ impl Proxy {
         };
         match answer {
             Err(ProxyError::NotStored)
-                if request.client.is_member && request.headers.contains_key(OPTIONAL) =>
+                if request.client.is_member && request.headers.contains_key(OPTIONAL_HEADER) =>
             {
-                Ok(ProxyResponse::without_content(request))
+                Ok(ProxyResponse::no_content(request))
             }
-            Err(error) => Err(self.explained(request, error)),
+            Err(error) => Err(self.refine_error(request, error)),
             answer => answer,
         }
     }
 
     /// Converts an origin failure to [`ProxyError::NoMajority`] if the cache might have served the request, but this member cannot confirm
     /// that it has applied all purges. Returns other errors unchanged.
-    fn explained(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
+    fn refine_error(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
         use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
             && matches!(**cause, Offline | OwnModel | Unreachable(_) | TimedOut | Broken(_))
@@ -220,7 +220,7 @@ impl Proxy {
         Box::pin(async move {
             match request.preset() {
                 Some(preset) => self.mirrors.get(request, preset, StepSource::Origin).await,
-                None => self.cache.pass(request, why, extensions).await,
+                None => self.cache.bypass(request, why, extensions).await,
             }
         })
     }
@@ -245,7 +245,7 @@ impl Proxy {
             if self.mirrors.is_about_own_model(request).await {
                 let answer =
                     self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
-                return answer.map_err(|error| self.explained(request, error));
+                return answer.map_err(|error| self.refine_error(request, error));
             }
             let path = request.original.path_and_query.path();
             if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path)
@@ -260,8 +260,8 @@ impl Proxy {
                 }
             }
             if is_query(request) {
-                let answer = self.mirrors.query_or_known(request, body).await;
-                return answer.map_err(|error| self.explained(request, error));
+                let answer = self.mirrors.query_with_fallback(request, body).await;
+                return answer.map_err(|error| self.refine_error(request, error));
             }
             self.cache.forward(self.routes.load_full(), request, body, extensions).await
         })
@@ -335,7 +335,7 @@ impl Proxy {
     ) -> BoxFuture<'a, Result<(Response<Bytes>, CacheResult), DocumentError>> {
         Box::pin(async move {
             self.mirrors.read_document(request).await.map_err(|error| match error {
-                DocumentError::Proxy(error) => self.explained(request, error).into(),
+                DocumentError::Proxy(error) => self.refine_error(request, error).into(),
                 other => other,
             })
         })
@@ -376,7 +376,7 @@ impl Proxy {
     /// Returns the header that tells another member how far this node has applied the cluster log. Call it before looking up the response.
     /// `None` outside a cluster.
     pub fn applied(&self) -> Option<(HeaderName, HeaderValue)> {
-        self.cache.origins.members.as_ref().map(Peers::applied)
+        self.cache.origins.members.as_ref().map(Peers::applied_index_header)
     }
 
     /// The log index of the latest purge that this member has started to apply.
@@ -414,7 +414,7 @@ impl Proxy {
 
     /// Waits until all fully received responses are stored. The caller must apply a timeout.
     pub async fn stores_finished(&self) {
-        self.bodies().memory.stores_finished().await;
+        self.bodies().memory.wait_for_stores().await;
     }
 
     /// The number of bodies that did not match the digest promised by their origin.
@@ -435,16 +435,16 @@ impl Proxy {
     /// Adds the per-origin statistics to `totals`, and clears the outages that no longer affect any route.
     pub fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
         self.cache.origins.add_counts_to(totals);
-        crate::origin::outages::judge(&self.routes.load(), totals);
+        crate::origin::outages::classify_outages(&self.routes.load(), totals);
     }
 
     /// Prevents in-flight responses that match `what` from being stored. Call it before the purge. Returns whether the purged key has
     /// `Vary` variants.
     pub fn before_purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            self.bodies().in_flight.outdate(what);
+            self.bodies().in_flight.mark_purged(what);
             match what {
-                Purge::Key(key) => self.cache.store.before_removal(key).await,
+                Purge::Key(key) => self.cache.store.prepare_removal(key).await,
                 _ => false,
             }
         })
@@ -454,7 +454,7 @@ impl Proxy {
     /// [`Self::before_purge`]. If it is true, also removes the key's `Vary` variants. Returns the number of variants removed.
     pub fn after_purge<'a>(&'a self, what: &'a Purge, varied: bool) -> BoxFuture<'a, u64> {
         Box::pin(async move {
-            self.bodies().in_flight.outdate(what);
+            self.bodies().in_flight.mark_purged(what);
             match what {
                 Purge::Key(key) if varied => self.cache.store.remove_variants(key).await,
                 _ => 0,
@@ -464,7 +464,7 @@ impl Proxy {
 
     /// Keeps later requests from joining a fetch that began before a soft purge. Call it after that purge.
     pub fn after_soft_purge(&self, what: &Purge) {
-        self.bodies().in_flight.outdate(what);
+        self.bodies().in_flight.mark_purged(what);
     }
 
     /// Records that this member is applying the cluster-wide purge at the Raft log position `index`. Also prevents in-flight responses that
@@ -473,7 +473,7 @@ impl Proxy {
         if let Some(members) = &self.cache.origins.members {
             members.note_purge(index);
         }
-        self.bodies().in_flight.outdate(what);
+        self.bodies().in_flight.mark_purged(what);
     }
 
     /// Whether a fetch for `key` is in flight, so that its response may be stored soon.

@@ -75,12 +75,13 @@ impl PublicUrl {
     }
 
     /// Returns the `ETag` that a document with the tag `stored` has once its links lead to this address.
-    pub(crate) fn tag(&self, stored: &str) -> Option<String> {
+    pub(crate) fn public_etag(&self, stored: &str) -> Option<String> {
         Some(format!("{}@{self}\"", stored.strip_suffix('"')?))
     }
 
-    /// Reverses [`Self::tag`] in a value of `If-None-Match`, and drops the tags of other addresses. Returns `None` if no tag is left.
-    pub(crate) fn stored_tags(&self, sent: &str) -> Option<String> {
+    /// Reverses [`Self::public_etag`] in a value of `If-None-Match`, and drops the tags of other addresses. Returns `None` if no tag is
+    /// left.
+    pub(crate) fn stored_etags(&self, sent: &str) -> Option<String> {
         if sent == "*" {
             return Some(sent.to_owned());
         }
@@ -155,9 +156,9 @@ mod tests {
         fn a_tag_holds_only_for_its_address(stored in "(W/)?\"[a@/%]{0,6}\"") {
             let url = parse("http://a/p").unwrap();
             let other = parse("http://b/p").unwrap();
-            let sent = format!("{stored}, {}", url.tag(&stored).unwrap());
-            prop_assert_eq!(other.stored_tags(&sent), None);
-            prop_assert_eq!(url.stored_tags(&sent), Some(stored));
+            let sent = format!("{stored}, {}", url.public_etag(&stored).unwrap());
+            prop_assert_eq!(other.stored_etags(&sent), None);
+            prop_assert_eq!(url.stored_etags(&sent), Some(stored));
         }
 
         #[test]

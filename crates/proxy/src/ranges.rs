@@ -17,7 +17,7 @@ pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
         text.extend(rests.map(|rest| b'0' + (rest % 10) as u8));
         text[start..].reverse();
     }
-    value(text)
+    to_header_value(text)
 }
 
 /// Removes checksum headers such as `Content-MD5`, which clients would wrongly compare with a partial body.
@@ -33,12 +33,12 @@ pub(crate) fn remove_checksums(fields: &mut HeaderMap) {
 
 /// The `Content-Range` of a 416 for a body of `len` bytes.
 pub fn unsatisfied_range(len: u64) -> HeaderValue {
-    value(format!("bytes */{len}"))
+    to_header_value(format!("bytes */{len}"))
 }
 
 /// Formats a `Range` header for the non-empty `range`. An end of [`u64::MAX`] gives the open form `bytes=N-`.
 pub fn range_field(range: &Range<u64>) -> HeaderValue {
-    value(match range.end {
+    to_header_value(match range.end {
         u64::MAX => format!("bytes={}-", range.start),
         end => format!("bytes={}-{}", range.start, end - 1),
     })
@@ -60,7 +60,7 @@ impl<'a> MultipartFraming<'a> {
 
     /// The `Content-Type` of the whole response.
     pub fn content_type(boundary: &str) -> HeaderValue {
-        value(format!("multipart/byteranges; boundary={boundary}"))
+        to_header_value(format!("multipart/byteranges; boundary={boundary}"))
     }
 
     /// Returns the boundary and part headers that precede `range`.
@@ -80,7 +80,7 @@ impl<'a> MultipartFraming<'a> {
 }
 
 /// Converts `text` to a header value. Invalid text gives an empty value.
-pub(crate) fn value(text: impl Into<Bytes>) -> HeaderValue {
+pub(crate) fn to_header_value(text: impl Into<Bytes>) -> HeaderValue {
     HeaderValue::from_maybe_shared(text.into()).unwrap_or(HeaderValue::from_static(""))
 }
 

@@ -45,12 +45,14 @@ impl ReadPlan {
         if method != Method::GET {
             return Self::Whole;
         }
-        let Some(value) = only(headers, &RANGE) else { return Self::Whole };
+        let Some(value) = single_header_value(headers, &RANGE) else { return Self::Whole };
         if headers.contains_key(IF_RANGE) {
-            let applies = only(headers, &IF_RANGE).map(HeaderValue::as_bytes).is_some_and(|is| {
-                conditional::range_applies(is, current)
-                    || has_strong_date && conditional::is_date_of(is, current, now_ms)
-            });
+            let applies = single_header_value(headers, &IF_RANGE)
+                .map(HeaderValue::as_bytes)
+                .is_some_and(|is| {
+                    conditional::range_applies(is, current)
+                        || has_strong_date && conditional::is_date_of(is, current, now_ms)
+                });
             if !applies {
                 return Self::Whole;
             }
@@ -65,7 +67,7 @@ impl ReadPlan {
 }
 
 /// Returns the header's value if it occurs exactly once. A repeated header is malformed and counts as absent.
-fn only<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+fn single_header_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
     let mut values = headers.get_all(name).iter();
     values.next().filter(|_| values.next().is_none())
 }

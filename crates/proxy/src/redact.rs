@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode_str;
 
 /// The text that replaces a secret.
-const HIDDEN: &str = "REDACTED";
+const PLACEHOLDER: &str = "REDACTED";
 /// A query parameter's value is redacted if its name contains one of these words.
-const WORDS: [&str; 10] = [
+const SECRET_NAME_PARTS: [&str; 10] = [
     "token",
     "signature",
     "secret",
@@ -19,10 +19,10 @@ const WORDS: [&str; 10] = [
     "jwt",
 ];
 /// A query parameter's value is redacted if its whole name is in this list.
-const NAMES: [&str; 10] =
+const SECRET_NAMES: [&str; 10] =
     ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
 /// Path fragments that identify a conda channel URL.
-const OF_CONDA: [&str; 9] = [
+const CONDA_PATH_MARKERS: [&str; 9] = [
     "/noarch/",
     "/linux-64/",
     "/linux-aarch64/",
@@ -36,36 +36,36 @@ const OF_CONDA: [&str; 9] = [
 
 /// Redacts the user and password, the conda token and secret query values in a URL or request target. Borrows `url` if it has no secrets.
 pub fn redacted(url: &str) -> Cow<'_, str> {
-    match around_conda_token(url) {
-        Some((before, after)) => {
-            Cow::Owned(without_login(&format!("{before}/t/{HIDDEN}{after}")).into_owned())
-        }
-        None => without_login(url),
+    match split_at_conda_token(url) {
+        Some((before, after)) => Cow::Owned(
+            redact_login_and_query(&format!("{before}/t/{PLACEHOLDER}{after}")).into_owned(),
+        ),
+        None => redact_login_and_query(url),
     }
 }
 
 /// Returns the parts of a conda URL before and after `/t/TOKEN`. Returns `None` for URLs that do not look like conda's, because `/t/` can
 /// also be an ordinary folder, as in Debian's pool.
-fn around_conda_token(url: &str) -> Option<(&str, &str)> {
+fn split_at_conda_token(url: &str) -> Option<(&str, &str)> {
     let (before, rest) = url.split('?').next()?.split_once("/t/")?;
     let (token, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let is_of_conda =
-        before.contains("conda") || OF_CONDA.into_iter().any(|part| after.contains(part));
+        before.contains("conda") || CONDA_PATH_MARKERS.into_iter().any(|part| after.contains(part));
     (is_of_conda && !token.is_empty())
         .then(|| (before, &url[before.len() + "/t/".len() + token.len()..]))
 }
 
-fn without_login(url: &str) -> Cow<'_, str> {
-    match around_user(url) {
+fn redact_login_and_query(url: &str) -> Cow<'_, str> {
+    match split_at_user(url) {
         Some((scheme, rest)) => {
-            Cow::Owned(format!("{scheme}://{HIDDEN}@{}", without_parameters(rest)))
+            Cow::Owned(format!("{scheme}://{PLACEHOLDER}@{}", redact_query(rest)))
         }
-        None => without_parameters(url),
+        None => redact_query(url),
     }
 }
 
 /// Splits `scheme://user@rest` into `(scheme, rest)`. Returns `None` if the URL has no user part.
-fn around_user(url: &str) -> Option<(&str, &str)> {
+fn split_at_user(url: &str) -> Option<(&str, &str)> {
     let is_of_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
     let (scheme, rest) = url.split_at(url.find(|letter| !is_of_scheme(letter))?);
     let rest = rest.strip_prefix("://")?;
@@ -73,13 +73,13 @@ fn around_user(url: &str) -> Option<(&str, &str)> {
     Some((scheme, &rest[at + 1..]))
 }
 
-fn without_parameters(url: &str) -> Cow<'_, str> {
+fn redact_query(url: &str) -> Cow<'_, str> {
     let Some((path, query)) = url.split_once('?') else { return Cow::Borrowed(url) };
     if query.split('&').all(|pair| secret_name(pair).is_none()) {
         return Cow::Borrowed(url);
     }
     let shown = query.split('&').map(|pair| match secret_name(pair) {
-        Some(name) => format!("{name}={HIDDEN}"),
+        Some(name) => format!("{name}={PLACEHOLDER}"),
         None => pair.to_owned(),
     });
     Cow::Owned(format!("{path}?{}", shown.collect::<Vec<_>>().join("&")))
@@ -100,7 +100,8 @@ fn secret_name(pair: &str) -> Option<&str> {
 fn is_secret(name: &str) -> bool {
     let letters = percent_decode_str(name).filter(u8::is_ascii_alphanumeric);
     let name: String = letters.map(|byte| char::from(byte.to_ascii_lowercase())).collect();
-    NAMES.contains(&name.as_str()) || WORDS.into_iter().any(|word| name.contains(word))
+    SECRET_NAMES.contains(&name.as_str())
+        || SECRET_NAME_PARTS.into_iter().any(|word| name.contains(word))
 }
 
 #[cfg(test)]
@@ -131,7 +132,7 @@ mod tests {
             ("/a?next=%2Fb%3Fsig%3Ds&ä=ö", "/a?next=*&ä=ö"),
         ] {
             let found = redacted(url);
-            assert_eq!(found, shown.replace('*', HIDDEN));
+            assert_eq!(found, shown.replace('*', PLACEHOLDER));
             assert_eq!(matches!(found, Cow::Borrowed(_)), url == shown, "{url}");
         }
     }

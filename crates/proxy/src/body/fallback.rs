@@ -13,12 +13,12 @@ use straightway_caching::etag::EntityTag;
 use straightway_mirrors::Hasher;
 
 use crate::body::service::BodyService;
-use crate::extent::part_of;
+use crate::extent::content_range_of;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::ranges::range_field;
-use crate::request::mirrored::{DIGEST, witnesses_agree};
-use crate::request::{CONDITIONS, ProxyRequest};
+use crate::request::mirrored::{DIGEST_HEADER, witnesses_agree};
+use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::shared::collapse::hints::UrlHint;
 use crate::store::stored_response::SlicedBody;
 use crate::upstream::{OriginBody, OriginError, no_body};
@@ -29,10 +29,10 @@ const MAX_ATTEMPTS: u32 = 3;
 /// the same `Last-Modified` but a different `ETag`, because a load balancer may send a retry to the original server.
 const MAX_ROUNDS: usize = 3;
 /// The retry delays while the origin is unavailable. The total covers an origin restart but stays below clients' read timeouts.
-const PAUSES_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
+const RETRY_DELAYS_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
 
 /// Headers that may differ between two responses with the same content, and are ignored when comparing them.
-const VOLATILE: [&str; 9] = [
+const VOLATILE_HEADERS: [&str; 9] = [
     "age",
     "cache-control",
     "cache-status",
@@ -129,7 +129,7 @@ impl OriginFallback {
             (Way::AsSent, has_range || is_signed),
             (Way::Whole, !is_signed),
         ];
-        let mut pauses = PAUSES_MS.into_iter().filter(|_| on_outage == OnOutage::Wait);
+        let mut pauses = RETRY_DELAYS_MS.into_iter().filter(|_| on_outage == OnOutage::Wait);
         let ways = ways.into_iter().filter_map(|(way, is_open)| is_open.then_some(way));
         let mut has_other_servers = false;
         for (round, way) in
@@ -139,27 +139,30 @@ impl OriginFallback {
                 break;
             }
             let response = loop {
-                let error = match self.ask(self.fields(way, &wanted), FirstHop::Origin).await {
+                let error = match self
+                    .send_request(self.request_headers(way, &wanted), FirstHop::Origin)
+                    .await
+                {
                     Ok(response) if !is_unavailable(response.head.status) => break response,
                     Ok(response) => {
                         OriginError::Broken(format!("it answers {}", response.head.status).into())
                     }
                     Err(error @ OriginError::TimedOut) => return Err(error),
-                    Err(error) if error.is_final() => return Err(error),
+                    Err(error) if error.is_permanent() => return Err(error),
                     Err(error) => error,
                 };
                 tokio::time::sleep(Duration::from_millis(pauses.next().ok_or(error)?)).await;
             };
             // A range that the origin has shortened may end before the reader's place.
             let is_of_use = |bytes: &Range<u64>| bytes.start <= wanted.start && at < bytes.end;
-            if let Some(bytes) = self.bytes_in(&response).filter(is_of_use) {
+            if let Some(bytes) = self.range_in_response(&response).filter(is_of_use) {
                 if way != Way::Rest && has_ranges {
-                    self.bodies.hints.note(self.request.key(), UrlHint::KeepRange);
+                    self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
                 }
                 // The origin may have shortened the range, so its end need not be that of the body.
-                let range = response.extent().0;
+                let range = response.range_and_total_len().0;
                 self.len = self.len.or(range.map(|range| range.complete_len()));
-                let is_shareable = response.may_extend(&self.request, &self.head);
+                let is_shareable = response.may_update(&self.request, &self.head);
                 self.attempts = (at, attempts + 1);
                 let has_same_head = self.has_same_head(&response.head.headers);
                 return Ok(ResumedBody {
@@ -169,35 +172,39 @@ impl OriginFallback {
                     has_same_head,
                 });
             }
-            has_other_servers |= self.differs_only_in_tag(&response);
+            has_other_servers |= self.differs_only_in_etag(&response);
         }
         Err(OriginError::Replaced)
     }
 
     /// Sends one range request for `wanted`, without retries.
-    pub(crate) async fn ask_for(
+    pub(crate) async fn request_range(
         &self,
         wanted: &Range<u64>,
         via: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
-        self.ask(self.fields(Way::Rest, wanted), via).await
+        self.send_request(self.request_headers(Way::Rest, wanted), via).await
     }
 
     /// Requests the range `wanted` from the cluster members that previously owned the key. Returns `None` unless the reply is exactly that
     /// range of the same file version.
-    pub(crate) async fn take_over(&self, wanted: &Range<u64>) -> Option<OriginResponse> {
+    pub(crate) async fn ask_previous_owners(&self, wanted: &Range<u64>) -> Option<OriginResponse> {
         let asked = self.bodies.origins.ask_former_owners(&self.request, false, || {
-            self.request.to_origin(Method::GET, self.fields(Way::Rest, wanted), no_body())
+            self.request.to_origin(Method::GET, self.request_headers(Way::Rest, wanted), no_body())
         });
         asked.await.filter(|response| {
             response.head.status == StatusCode::PARTIAL_CONTENT
-                && self.bytes_in(response).as_ref() == Some(wanted)
+                && self.range_in_response(response).as_ref() == Some(wanted)
                 && self.has_witness_in(&response.head.headers)
-                && response.may_extend(&self.request, &self.head)
+                && response.may_update(&self.request, &self.head)
         })
     }
 
-    async fn ask(&self, fields: HeaderMap, via: FirstHop) -> Result<OriginResponse, OriginError> {
+    async fn send_request(
+        &self,
+        fields: HeaderMap,
+        via: FirstHop,
+    ) -> Result<OriginResponse, OriginError> {
         // The origin may no longer have this version.
         if self.bodies.may_ask_holders(&self.request)
             && self.request.method == Method::GET
@@ -207,7 +214,7 @@ impl OriginFallback {
                 fields.clone(),
             ))
             .await
-            && self.bytes_in(&held).is_some()
+            && self.range_in_response(&held).is_some()
         {
             return Ok(held);
         }
@@ -218,12 +225,12 @@ impl OriginFallback {
             .await
     }
 
-    fn fields(&self, way: Way, wanted: &Range<u64>) -> HeaderMap {
-        let mut fields = self.request.forwarded();
+    fn request_headers(&self, way: Way, wanted: &Range<u64>) -> HeaderMap {
+        let mut fields = self.request.forwarded_headers();
         if self.request.is_signed {
             return fields;
         }
-        for name in CONDITIONS.iter().chain([&IF_RANGE, &http::header::CONTENT_LENGTH]) {
+        for name in CONDITIONAL_HEADERS.iter().chain([&IF_RANGE, &http::header::CONTENT_LENGTH]) {
             fields.remove(name);
         }
         // The client may share a coding that the origin chose from another list.
@@ -238,7 +245,7 @@ impl OriginFallback {
                     .head
                     .headers()
                     .get(ETAG)
-                    .filter(|_| self.has_strong_tag() && self.digest().is_none())
+                    .filter(|_| self.has_strong_etag() && self.digest().is_none())
                 {
                     fields.insert(IF_RANGE, tag.clone());
                 }
@@ -251,14 +258,14 @@ impl OriginFallback {
 
     /// Returns the byte range that `response` contains (`0..u64::MAX` for a whole body). Returns `None` if the response has an unexpected
     /// status or a different version of the body.
-    pub(crate) fn bytes_in(&self, response: &OriginResponse) -> Option<Range<u64>> {
+    pub(crate) fn range_in_response(&self, response: &OriginResponse) -> Option<Range<u64>> {
         let OriginResponse { head, body, .. } = response;
-        self.bytes_in_message(head.status, &head.headers, body.size_hint().exact())
+        self.range_in_message(head.status, &head.headers, body.size_hint().exact())
     }
 
     /// Returns the byte range in a response with this `status`, the headers `new` and a body of `own_len` bytes. A whole body gives
     /// `0..u64::MAX`. Returns `None` for an unexpected status or a different version of the body.
-    pub(crate) fn bytes_in_message(
+    pub(crate) fn range_in_message(
         &self,
         status: StatusCode,
         new: &HeaderMap,
@@ -267,7 +274,7 @@ impl OriginFallback {
         let known = self.head.headers();
         let is_part = status == StatusCode::PARTIAL_CONTENT;
         let (bytes, len) = if is_part && self.head.status() == StatusCode::OK {
-            part_of(status, new).map(|part| (part.bytes(), Some(part.complete_len())))?
+            content_range_of(status, new).map(|part| (part.bytes(), Some(part.complete_len())))?
         } else {
             (status == self.head.status()).then_some((0..u64::MAX, own_len))?
         };
@@ -275,7 +282,7 @@ impl OriginFallback {
         // The response to `If-Range` may leave out fields that the client has already (RFC 9110 §15.3.7).
         // Only the length then tells it from a range of another coding with the same tag.
         let is_left_out = is_part
-            && self.has_strong_tag()
+            && self.has_strong_etag()
             && self.len.is_some()
             && !new.contains_key(CONTENT_ENCODING);
         // Without a validator, equal first bytes say nothing about the length.
@@ -283,14 +290,15 @@ impl OriginFallback {
             (Some(known), Some(new)) => known == new,
             // A mirror's filter hides the length of a document, and makes its tag weak.
             (Some(_), None) => {
-                self.head.has_safe_validator() || self.request.is_step() && known.contains_key(ETAG)
+                self.head.has_safe_validator()
+                    || self.request.is_mirror_step() && known.contains_key(ETAG)
             }
             (None, _) => true,
         };
         // The servers of a CDN may each have their own tag for a file.
-        let has_digest = self.digest().is_some() && is_equal(DIGEST);
+        let has_digest = self.digest().is_some() && is_equal(DIGEST_HEADER);
         let is_same = (has_digest
-            || is_equal(ETAG) && (self.has_strong_tag() || is_equal(LAST_MODIFIED)))
+            || is_equal(ETAG) && (self.has_strong_etag() || is_equal(LAST_MODIFIED)))
             && (is_left_out || is_equal(CONTENT_ENCODING))
             && is_as_long
             && (!self.request.stripe.is_slice() || self.has_witness_in(new));
@@ -305,24 +313,24 @@ impl OriginFallback {
 
     /// Whether `body` is the same version of the file as this response.
     pub(crate) fn is_version_of(&self, body: &SlicedBody) -> bool {
-        self.bytes_in_message(body.head.status(), body.head.headers(), Some(body.len)).is_some()
+        self.range_in_message(body.head.status(), body.head.headers(), Some(body.len)).is_some()
             && self.has_witness_in(body.head.headers())
     }
 
-    /// Whether the headers `new` match the original response's, ignoring [`VOLATILE`] ones. Always true if the original has an `ETag` or
-    /// `Last-Modified`, which the caller must already have compared with [`Self::bytes_in`].
+    /// Whether the headers `new` match the original response's, ignoring [`VOLATILE_HEADERS`] ones. Always true if the original has an
+    /// `ETag` or `Last-Modified`, which the caller must already have compared with [`Self::range_in_response`].
     fn has_same_head(&self, new: &HeaderMap) -> bool {
         let known = self.head.headers();
         let mut shared = known
             .keys()
-            .filter(|name| new.contains_key(*name) && !VOLATILE.contains(&name.as_str()));
+            .filter(|name| new.contains_key(*name) && !VOLATILE_HEADERS.contains(&name.as_str()));
         known.contains_key(ETAG)
             || known.contains_key(LAST_MODIFIED)
             || shared.all(|name| known.get_all(name) == new.get_all(name))
     }
 
     /// Whether `response` has the original `Last-Modified` but a different `ETag`. This suggests the same file on a different server.
-    fn differs_only_in_tag(&self, response: &OriginResponse) -> bool {
+    fn differs_only_in_etag(&self, response: &OriginResponse) -> bool {
         let known = self.head.headers();
         let new = &response.head.headers;
         known.get(ETAG) != new.get(ETAG)
@@ -333,11 +341,11 @@ impl OriginFallback {
     pub(crate) fn digest(&self) -> Option<&http::HeaderValue> {
         self.head
             .headers()
-            .get(DIGEST)
+            .get(DIGEST_HEADER)
             .filter(|_| self.hasher().is_some_and(|hasher| hasher.is_binding()))
     }
 
-    fn has_strong_tag(&self) -> bool {
+    fn has_strong_etag(&self) -> bool {
         let tag = self.head.headers().get(ETAG);
         tag.and_then(|tag| EntityTag::parse(tag.as_bytes())).is_some_and(|tag| !tag.weak)
     }

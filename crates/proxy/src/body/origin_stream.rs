@@ -24,7 +24,7 @@ use crate::body::progress::{BodyProgress, new_checksum};
 use crate::body::service::BodyService;
 use crate::body::straggler::StragglerSignal;
 use crate::checksums::{RightSums, SumCheck};
-use crate::extent::{is_part, part_of};
+use crate::extent::{content_range_of, is_part};
 use crate::origin::response::{HadBody, OriginResponse};
 use crate::origin::service::FirstHop;
 use crate::request::ProxyRequest;
@@ -92,21 +92,21 @@ impl OriginStream {
     }
 
     /// Creates a stream of a whole body that will be stored.
-    pub(crate) fn whole(fallback: OriginFallback, mut response: OriginResponse) -> Self {
+    pub(crate) fn for_whole_body(fallback: OriginFallback, mut response: OriginResponse) -> Self {
         let hasher = fallback.hasher();
         let end = fallback.complete_len().unwrap_or(u64::MAX);
         response.sums.take_if(|sums| sums.bytes != (0..end));
-        let stream = Self::slices(fallback, response, 0..end);
+        let stream = Self::for_slices(fallback, response, 0..end);
         if stream.sums.is_some() {
             Self { spare_hasher: hasher, ..stream }
         } else {
-            Self { hasher: hasher.as_deref().map(hashing), ..stream }
+            Self { hasher: hasher.as_deref().map(new_background_hasher), ..stream }
         }
     }
 
     /// Creates a stream of a range that will be stored in slices. The response must begin with that range. The stream does not check the
     /// digest.
-    pub(crate) fn slices(
+    pub(crate) fn for_slices(
         fallback: OriginFallback,
         response: OriginResponse,
         bytes: Range<u64>,
@@ -115,13 +115,13 @@ impl OriginStream {
         let sums = response
             .sums
             .filter(|sums| sums.bytes.start == bytes.start && sums.bytes.end >= bytes.end);
-        let sums = sums.map(|sums| Box::new(sums.check()));
+        let sums = sums.map(|sums| Box::new(sums.into_check()));
         let stream = Self::new(from, BodyReader::new(response.body), BodyProgress::new(bytes));
         Self { fallback: Some(fallback), is_shared: true, owner: response.owner, sums, ..stream }
     }
 
     /// Creates a stream of a response that goes to one client and is not stored.
-    pub(crate) fn passing(
+    pub(crate) fn for_pass_through(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
         head: &response::Parts,
@@ -132,7 +132,7 @@ impl OriginStream {
     ) -> Self {
         let fields = &head.headers;
         let own_len = body.size_hint().exact();
-        let part = part_of(head.status, fields);
+        let part = content_range_of(head.status, fields);
         let start = part.map_or(0, |part| part.bytes().start);
         let end =
             own_len.map(|len| start.saturating_add(len)).or(part.map(|part| part.bytes().end));
@@ -142,8 +142,11 @@ impl OriginStream {
         let mut stream = Self { owner, ..Self::new(from, body, progress) };
         if matches!(head.status.as_u16(), 200 | 206) && !is_part(head.status, fields) {
             match sums.filter(|sums| sums.bytes == stream.progress.rest) {
-                Some(sums) => stream.sums = Some(Box::new(sums.check())),
-                None => stream.hasher = request.hasher(fields, end).as_deref().map(hashing),
+                Some(sums) => stream.sums = Some(Box::new(sums.into_check())),
+                None => {
+                    stream.hasher =
+                        request.hasher(fields, end).as_deref().map(new_background_hasher)
+                }
             }
         }
         let is_file = request.method == Method::GET
@@ -157,7 +160,7 @@ impl OriginStream {
             request.policy(),
             StatusCode::OK,
             fields.clone(),
-            request.sent(),
+            request.origin_headers(),
             times,
         );
         if !version.has_safe_validator() {
@@ -165,7 +168,7 @@ impl OriginStream {
             if owner.is_none() {
                 return stream;
             }
-            stream.progress.keep_checksum(new_checksum);
+            stream.progress.start_checksum(new_checksum);
         }
         let len = part.map_or(own_len, |part| Some(part.complete_len()));
         Self {
@@ -176,7 +179,7 @@ impl OriginStream {
 
     /// Requests the rest of a body that a client began to read from another source. With a `hasher`, the origin's body
     /// is hashed from its start.
-    pub(crate) async fn taking_over(
+    pub(crate) async fn resume_from(
         fallback: OriginFallback,
         progress: BodyProgress,
         hasher: Option<Box<Hasher>>,
@@ -196,23 +199,23 @@ impl OriginStream {
         self.progress.rest.start += skipped;
         if let Some(sums) = self.sums.as_mut().filter(|_| skipped > 0) {
             sums.seek(offset);
-            self.sums.take_if(|sums| !sums.is_settled());
+            self.sums.take_if(|sums| !sums.is_at_boundary());
         }
     }
 
     /// Whether all bytes so far came from a cluster member that verified the body's digest, and matched that member's checksums.
-    pub(crate) fn is_vouched(&self) -> bool {
-        !self.has_resumed && self.sums.as_ref().is_some_and(|sums| sums.is_settled())
+    pub(crate) fn is_verified_by_member(&self) -> bool {
+        !self.has_resumed && self.sums.as_ref().is_some_and(|sums| sums.is_at_boundary())
     }
 
-    pub(crate) fn repeat_on(&mut self, signal: Arc<Notify>) {
+    pub(crate) fn set_retry_signal(&mut self, signal: Arc<Notify>) {
         self.repeat = Some(StragglerSignal::new(signal));
     }
 
     /// Whether the body is known to have no more bytes. After `false`, the next read may still find the end.
     pub(crate) fn is_at_end(&self) -> bool {
         if self.progress.has_known_end() {
-            self.progress.left() == 0
+            self.progress.remaining() == 0
         } else {
             self.hasher.is_none() && self.body.is_at_end()
         }
@@ -226,13 +229,13 @@ impl OriginStream {
     ) -> Result<usize, OriginError> {
         let from = buffer.len();
         let room = &mut buffer.unfilled()[..room];
-        let read = self.pull(|body, cx, max_len| {
+        let read = self.read_or_resume(|body, cx, max_len| {
             let max_len =
                 usize::try_from(max_len).map_or(room.len(), |max_len| max_len.min(room.len()));
             body.poll_read(cx, &mut room[..max_len]).map_ok(|read| (read > 0).then_some(read))
         });
         let read = read.await?.unwrap_or(0);
-        self.count(&room[..read])?;
+        self.advance_checked(&room[..read])?;
         buffer.advance(read).map_err(OriginError::broken)?;
         if self.hasher.is_some() {
             Box::pin(self.hash(buffer.filled().slice(from..))).await?;
@@ -242,8 +245,8 @@ impl OriginStream {
 
     /// Returns the next chunk without copying it, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
-        let bytes = self.pull(BodyReader::poll_chunk).await?;
-        self.count(bytes.as_deref().unwrap_or_default())?;
+        let bytes = self.read_or_resume(BodyReader::poll_chunk).await?;
+        self.advance_checked(bytes.as_deref().unwrap_or_default())?;
         if self.hasher.is_some() {
             Box::pin(self.hash(bytes.clone().unwrap_or_default())).await?;
         }
@@ -251,7 +254,7 @@ impl OriginStream {
     }
 
     /// Advances the position past `bytes`. Fails if they complete a slice that does not match the sending member's checksum.
-    fn count(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
+    fn advance_checked(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
         self.progress.advance(bytes);
         if self.sums.as_mut().is_some_and(|sums| !sums.accepts(bytes)) {
             return Err(self.bodies.note_damage(&self.request));
@@ -265,9 +268,9 @@ impl OriginStream {
         hasher.update(bytes).await.map_err(OriginError::broken)?;
         if !self.progress.has_known_end() {
             // Only the next bytes tell that these are not the last.
-            Box::pin(self.pull(|body, cx, _| body.poll_peek(cx))).await?;
+            Box::pin(self.read_or_resume(|body, cx, _| body.poll_peek(cx))).await?;
         }
-        match self.hasher.take_if(|_| self.progress.left() == 0) {
+        match self.hasher.take_if(|_| self.progress.remaining() == 0) {
             Some(mut hasher) => self
                 .bodies
                 .verify(&self.request, &hasher.finish().await.map_err(OriginError::broken)?),
@@ -277,18 +280,18 @@ impl OriginStream {
 
     /// Reads from the response with `poll`, which gets the number of bytes left, and resumes with a new response after
     /// a failure. `None` if the body is complete.
-    async fn pull<T>(
+    async fn read_or_resume<T>(
         &mut self,
         mut poll: impl FnMut(&mut BodyReader, &mut Context<'_>, u64) -> Polled<T>,
     ) -> Result<Option<T>, OriginError> {
-        while self.progress.left() > 0 {
+        while self.progress.remaining() > 0 {
             let Self { bodies, request, body, owner, progress, skip, repeat, .. } = self;
             let reading = poll_fn(|cx| {
                 while *skip > 0 {
                     *skip -=
                         ready!(body.poll_chunk(cx, *skip))?.ok_or_else(too_short)?.len() as u64;
                 }
-                poll(body, cx, progress.left())
+                poll(body, cx, progress.remaining())
             });
             let is_slow = async {
                 match repeat {
@@ -298,7 +301,7 @@ impl OriginStream {
             };
             let read = tokio::select! {
                 biased;
-                read = bodies.origins.while_owner(request, *owner, reading) => Some(read),
+                read = bodies.origins.read_from_owner(request, *owner, reading) => Some(read),
                 () = is_slow => None,
             };
             // Boxed, as are all rare steps, so that each response does not carry their state.
@@ -319,14 +322,14 @@ impl OriginStream {
         let key = self.request.key();
         let at = self.progress.rest.start;
         tracing::debug!(key, %error, at, "a response broke off");
-        if error.is_final() || self.request.needs_verified {
+        if error.is_permanent() || self.request.needs_verified {
             return Err(error);
         }
         let hasher = self.spare_hasher.take();
         // That no response continues it says less than why it broke off.
         self.resume(hasher, OnOutage::Wait)
             .await
-            .map_err(|new| if new.is_final() { new } else { error })
+            .map_err(|new| if new.is_permanent() { new } else { error })
     }
 
     /// Switches to a new response, once it has reached the same byte of the same version. `hasher`, if given, replaces
@@ -355,7 +358,7 @@ impl OriginStream {
             }
             let mut body =
                 if self.is_shared { BodyReader::new(body) } else { BodyReader::framed(body) };
-            let mut hasher = hasher.as_deref().map(hashing);
+            let mut hasher = hasher.as_deref().map(new_background_hasher);
             let mut repeated = checksum.as_deref().copied().unwrap_or_else(new_checksum);
             repeated.reset();
             let compare = |bytes: &[u8]| repeated.update(bytes);
@@ -388,10 +391,10 @@ impl OriginStream {
         let rest = &self.progress.rest;
         if let Some(fallback) = &self.fallback
             && let Ok(Ok(response)) =
-                timeout(REPLACEMENT_TIMEOUT, fallback.ask_for(rest, FirstHop::Owner)).await
+                timeout(REPLACEMENT_TIMEOUT, fallback.request_range(rest, FirstHop::Owner)).await
             && response.head.status == StatusCode::PARTIAL_CONTENT
-            && fallback.bytes_in(&response).is_some_and(|bytes| bytes.start == rest.start)
-            && response.may_extend(&self.request, &fallback.head)
+            && fallback.range_in_response(&response).is_some_and(|bytes| bytes.start == rest.start)
+            && response.may_update(&self.request, &fallback.head)
         {
             self.body = BodyReader::new(response.body);
             self.owner = response.owner;
@@ -424,7 +427,7 @@ async fn consume(
     true
 }
 
-fn hashing(hasher: &Hasher) -> Box<BackgroundHasher<Hasher>> {
+fn new_background_hasher(hasher: &Hasher) -> Box<BackgroundHasher<Hasher>> {
     Box::new(BackgroundHasher::new(hasher.clone(), Hasher::update))
 }
 

@@ -32,7 +32,7 @@ impl BodyProgress {
     }
 
     /// Starts a checksum of the bytes read. Call it before the first byte.
-    pub(crate) fn keep_checksum(&mut self, new: fn() -> Digest) {
+    pub(crate) fn start_checksum(&mut self, new: fn() -> Digest) {
         self.checksum = Some(Box::new(new()));
     }
 
@@ -45,7 +45,7 @@ impl BodyProgress {
     }
 
     /// The maximum number of bytes remaining.
-    pub(crate) fn left(&self) -> u64 {
+    pub(crate) fn remaining(&self) -> u64 {
         self.rest.end.saturating_sub(self.rest.start)
     }
 

@@ -28,7 +28,7 @@ use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
 /// Maximum number of remembered bodies that did not match their publisher's checksum.
-const MAX_TOLERATED: usize = 4096;
+const MAX_TOLERATED_MISMATCHES: usize = 4096;
 
 /// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct BodyService {
     wrong_digests: AtomicU64,
     hashed_bytes: AtomicU64,
     /// The keys and digests of bodies that were delivered although they did not match their publisher's checksum.
-    tolerated: BoundedTable<(), MAX_TOLERATED>,
+    tolerated: BoundedTable<(), MAX_TOLERATED_MISMATCHES>,
 }
 
 impl BodyService {
@@ -82,13 +82,13 @@ impl BodyService {
 
     /// Returns the maximum cacheable body size for `request`. `len` is the body's length, if known. The default limit is lower for a body
     /// of unknown length, which may never end.
-    pub(crate) fn max_object(&self, request: &ProxyRequest, len: Option<u64>) -> u64 {
-        self.max_object_of(&request.route, len)
+    pub(crate) fn max_object_bytes(&self, request: &ProxyRequest, len: Option<u64>) -> u64 {
+        self.route_max_object_bytes(&request.route, len)
     }
 
     /// Returns the maximum cacheable body size on `route`. `len` is the body's length, if known. The default limit is lower for a body of
     /// unknown length.
-    pub(crate) fn max_object_of(&self, route: &Route, len: Option<u64>) -> u64 {
+    pub(crate) fn route_max_object_bytes(&self, route: &Route, len: Option<u64>) -> u64 {
         match route.settings.max_object {
             Some(limit) => limit.min(self.store.largest_possible()),
             None if len.is_some() && self.store.has_default_limit() => {
@@ -100,7 +100,7 @@ impl BodyService {
 
     /// The maximum body length in bytes that the operator has set for the route or the node. `None` if the default
     /// applies.
-    pub(crate) fn own_limit(&self, route: &Route) -> Option<u64> {
+    pub(crate) fn configured_limit(&self, route: &Route) -> Option<u64> {
         let of_node = || (!self.store.has_default_limit()).then(|| self.store.max_object());
         route.settings.max_object.or_else(of_node)
     }
@@ -111,12 +111,12 @@ impl BodyService {
         if len > limit
             && request.route.settings.max_object.is_none_or(|route_limit| len <= route_limit)
         {
-            self.too_large.note(&request.logged_url(), len, limit, self.store.capacity());
+            self.too_large.warn_once(&request.logged_url(), len, limit, self.store.capacity());
         }
     }
 
     /// Checks the digest of a body after `hasher` has seen all its bytes. A mismatch is logged, counted and returned as an error. The
-    /// exception is an advisory checksum (a `.sha1` file), whose mismatch is [tolerated](Self::tolerate).
+    /// exception is an advisory checksum (a `.sha1` file), whose mismatch is [tolerated](Self::tolerate_mismatch).
     pub(crate) fn verify(
         &self,
         request: &ProxyRequest,
@@ -127,7 +127,7 @@ impl BodyService {
             return Ok(());
         }
         if !hasher.is_binding() {
-            self.tolerate(request, hasher);
+            self.tolerate_mismatch(request, hasher);
             return Ok(());
         }
         self.note_wrong_digest(request);
@@ -157,7 +157,7 @@ impl BodyService {
     /// Records that clients may have received corrupt bytes of this body, so that they cannot complete the file with a range request.
     pub(crate) fn note_wrong_bytes(&self, request: &ProxyRequest) {
         for name in request.names_of_body() {
-            self.hints.note(&name, UrlHint::WrongDigest);
+            self.hints.insert(&name, UrlHint::WrongDigest);
         }
     }
 
@@ -168,7 +168,7 @@ impl BodyService {
 
     /// Accepts a body that does not match its publisher's checksum file. The body or the checksum could be wrong, so the body is delivered,
     /// but cached only if the same bytes arrive a second time.
-    fn tolerate(&self, request: &ProxyRequest, hasher: &Hasher) {
+    fn tolerate_mismatch(&self, request: &ProxyRequest, hasher: &Hasher) {
         let key = request.key().to_owned();
         let actual = hasher.actual().hex();
         let is_repeated = self.tolerated.get((&key, &actual)).is_some();
@@ -179,7 +179,7 @@ impl BodyService {
         );
         if !is_repeated {
             self.tolerated.insert((&key, &actual), ());
-            self.in_flight.outdate(&Purge::Key(key.clone()));
+            self.in_flight.mark_purged(&Purge::Key(key.clone()));
             // The head of a body in slices is stored already.
             let store = self.store.clone();
             self.background.spawn(async move {
@@ -191,12 +191,12 @@ impl BodyService {
     /// Locks the request's key, unless a successful response was stored under it since the caller's lookup. This stops a slow fetch from
     /// overwriting a newer kept (eviction-protected) response. `seen` is the receive time of the response that the lookup found. Also
     /// returns `None` if the disk fails or times out.
-    pub(crate) async fn turn_unless_overtaken(
+    pub(crate) async fn lock_unless_superseded(
         &self,
         request: &ProxyRequest,
         seen: Option<Timestamp>,
     ) -> Option<KeyTurn> {
-        let turn = timeout(DISK_TIMEOUT, self.store.turn_at(request.key()))
+        let turn = timeout(DISK_TIMEOUT, self.store.lock_key(request.key()))
             .await
             .ok_or_log("an earlier write of the same key does not end")?;
         let found = self
@@ -207,9 +207,9 @@ impl BodyService {
             .ok_or_log("the response to be replaced cannot be read")?
             .entry;
         let is_overtaken = found.is_some_and(|entry| {
-            entry.has_overtaken(seen)
-                && request.standing_of(&entry.head) != Some(IndexStanding::Replaced)
-                && !self.fills.is_useless_to(request, entry.slices)
+            entry.supersedes(seen)
+                && request.compare_with_index(&entry.head) != Some(IndexStanding::Replaced)
+                && !self.fills.is_unjoinable_for(request, entry.slices)
         });
         (!is_overtaken).then_some(turn)
     }

@@ -33,22 +33,22 @@ use crate::upstream::OriginError;
 
 /// The interval at which the writer checks whether a body still has readers. Without readers, it releases the body's cache pins, or aborts
 /// a download of unknown length, which might never end.
-const READER_CHECK: Duration = Duration::from_secs(1);
+const READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum cached size of a body that is delimited only by the connection closing. Such a body counts as complete (RFC 9112 §8), but cannot
 /// be distinguished from one truncated by a server crash.
-const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
+const MAX_CLOSE_DELIMITED_BYTES: u64 = 1 << 20;
 
 /// The writer yields to other tasks after this many bytes. Without that, a fast origin would outrun the clients on the same thread, and
 /// they would have to read from the disk.
-const BURST_BYTES: u64 = 256 * 1024;
+const YIELD_AFTER_BYTES: u64 = 256 * 1024;
 
 /// Maximum length of a whole body that is stored without a CRC. The CRC saves other members from hashing the body, but hashing such a short
 /// body takes less time than requesting it.
-const MAX_UNSUMMED_BYTES: u64 = 16 * 1024;
+const MAX_BYTES_WITHOUT_CRC: u64 = 16 * 1024;
 
 /// The minimum time between warnings about responses that could not be stored, because a failing disk affects all of
 /// them.
-const WARNING_PAUSE: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Logs that a cacheable response could not be stored.
 pub(crate) fn warn_of_dropped_store(
@@ -57,7 +57,7 @@ pub(crate) fn warn_of_dropped_store(
     why: &dyn Display,
 ) {
     let mut last = bodies.dropped_store.lock();
-    if last.is_none_or(|last| last.elapsed() >= WARNING_PAUSE) {
+    if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
         *last = Some(Instant::now());
         drop(last);
         tracing::warn!(
@@ -102,7 +102,7 @@ impl BodyWriter {
             fallback.head.clone(),
             len,
             arrival,
-            guard.mark(),
+            guard.purge_mark(),
             store,
             own_key,
         ));
@@ -126,9 +126,10 @@ impl BodyWriter {
         let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
         let len = self.shared.len;
         if len.is_none() && !response.body.has_certain_end() {
-            limit = limit.min(MAX_UNCERTAIN_BYTES);
+            limit = limit.min(MAX_CLOSE_DELIMITED_BYTES);
         }
-        let transfer = Transfer::new(OriginStream::whole(self.fallback.clone(), response), &self);
+        let transfer =
+            Transfer::new(OriginStream::for_whole_body(self.fallback.clone(), response), &self);
         let mut run = boxed::in_place(|| self.run(transfer, limit, is_for_client));
         // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
         if !is_short || run.as_mut().now_or_never().is_none() {
@@ -153,7 +154,7 @@ impl BodyWriter {
         let OriginFallback { bodies, request, .. } = &fallback;
         let len = shared.len;
         let is_whole = upstream.rest.is_none();
-        let is_summed = (!is_whole || len.is_none_or(|len| len > MAX_UNSUMMED_BYTES))
+        let is_summed = (!is_whole || len.is_none_or(|len| len > MAX_BYTES_WITHOUT_CRC))
             && fallback.digest().is_some();
         let sink = Storing {
             sum: is_summed.then(SliceSum::new),
@@ -170,8 +171,8 @@ impl BodyWriter {
         let filled = tokio::select! {
             biased;
             filled = fill(&publisher, &mut upstream, sink) => filled,
-            () = keep_refused_readable(&following, publisher.arrival()), if len.is_none_or(|len| len > left) => return,
-            () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
+            () = pin_if_too_large(&following, publisher.arrival()), if len.is_none_or(|len| len > left) => return,
+            () = wait_until_no_readers(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
         };
         let key = request.key();
         match filled {
@@ -182,10 +183,10 @@ impl BodyWriter {
             Err(Unfilled::Store(NotStored::TooLong)) if len.is_some() => {}
             Err(Unfilled::Upstream(error)) => {
                 if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
-                    shared.refuse();
+                    shared.mark_invalid();
                 }
                 if is_whole {
-                    bodies.refusals.note_failure(request, &error);
+                    bodies.refusals.record_failure(request, &error);
                 }
                 if matches!(error, OriginError::Refused(_)) {
                     tracing::warn!(url = &*request.logged_url(), "{error}");
@@ -196,7 +197,7 @@ impl BodyWriter {
                 if matches!(error, NotStored::TooLong) {
                     // Only a body of unknown length comes this far.
                     bodies.note_too_large(request, left.saturating_add(1), left);
-                    bodies.hints.note(
+                    bodies.hints.insert(
                         key,
                         UrlHint::HitForPass { with_credentials: request.head().has_credentials() },
                     );
@@ -206,7 +207,7 @@ impl BodyWriter {
                     let fields = shared.head.headers();
                     let len = len
                         .or(matches!(error, NotStored::TooLong).then_some(left.saturating_add(1)));
-                    bodies.refusals.note(request, error.reason(), status, fields, len);
+                    bodies.refusals.record(request, error.reason(), status, fields, len);
                 }
                 if error.reason() == Reason::CannotStore {
                     warn_of_dropped_store(bodies, request, &error);
@@ -215,37 +216,41 @@ impl BodyWriter {
             }
         }
         if publisher.arrival().has_lagging_readers() {
-            tokio::spawn(keep_readable(&following, publisher.arrival().clone()));
+            tokio::spawn(pin_for_readers(&following, publisher.arrival().clone()));
         }
     }
 }
 
 /// Pins a received body in the cache, and returns a future that holds the pins until slow readers finish or the cache revokes the pins.
 /// This lets readers finish after a purge, when the origin usually no longer has the same bytes.
-fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Output = ()> + use<> {
+fn pin_for_readers(
+    following: &Following,
+    arrival: Arc<Arrival>,
+) -> impl Future<Output = ()> + use<> {
     let pinned = following.pin_parts();
     async move {
-        while timeout(READER_CHECK, arrival.readers_gone()).await.is_err() && !pinned.is_revoked() {
-        }
+        while timeout(READER_CHECK_INTERVAL, arrival.readers_gone()).await.is_err()
+            && !pinned.is_revoked()
+        {}
     }
 }
 
 /// If the body turns out too large to store, pins the part already written so that lagging readers can finish reading it. Never returns.
-async fn keep_refused_readable(following: &Following, arrival: &Arrival) {
+async fn pin_if_too_large(following: &Following, arrival: &Arrival) {
     if !arrival.is_stored().await {
         let pinned = following.pin_parts();
         while arrival.has_lagging_readers() && !pinned.is_revoked() {
-            Box::pin(tokio::time::sleep(READER_CHECK)).await;
+            Box::pin(tokio::time::sleep(READER_CHECK_INTERVAL)).await;
         }
     }
     std::future::pending::<()>().await;
 }
 
 /// Returns once an unfinished body has had no reader at two checks in a row.
-async fn unread(arrival: &Arrival) {
+async fn wait_until_no_readers(arrival: &Arrival) {
     let mut checks = 0;
     while checks < 2 {
-        Box::pin(tokio::time::sleep(READER_CHECK)).await;
+        Box::pin(tokio::time::sleep(READER_CHECK_INTERVAL)).await;
         checks = if arrival.has_readers() || arrival.has_ended() { 0 } else { checks + 1 };
     }
 }
@@ -297,7 +302,7 @@ impl Transfer {
         let is_open = |stream: &&mut OriginStream| self.left != Some(0) && !stream.is_at_end();
         let Some(stream) = self.stream.as_mut().filter(is_open) else { return Ok(None) };
         let is_between = self.buffer.as_ref().is_none_or(|buffer| buffer.len() == 0);
-        if is_between && self.read > 0 && self.read.is_multiple_of(BURST_BYTES) {
+        if is_between && self.read > 0 && self.read.is_multiple_of(YIELD_AFTER_BYTES) {
             tokio::task::yield_now().await;
         }
         let buffer = match &mut self.buffer {
@@ -310,7 +315,7 @@ impl Transfer {
         let max_len = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
         let max_len = max_len.min(buffer.unfilled().len());
         let read = stream.read(buffer, max_len).await?;
-        let is_vouched = stream.is_vouched();
+        let is_vouched = stream.is_verified_by_member();
         let is_full = buffer.unfilled().is_empty();
         let received =
             (read > 0).then(|| Received { buffer: buffer.filled(), from, is_full, is_vouched });
@@ -397,7 +402,7 @@ impl Sink<Received> for Storing<'_> {
         if let Some(first) =
             self.first_memory.take_if(|_| received.buffer.len() as u64 >= UNIT_BYTES)
         {
-            *first = Box::pin(self.fallback.bodies.memory.take(None))
+            *first = Box::pin(self.fallback.bodies.memory.reserve(None))
                 .await
                 .ok_or(NotStored::NoMemory)?;
         }
@@ -448,10 +453,10 @@ async fn finish_kept(
     seen: Option<Timestamp>,
 ) -> Result<(), NotStored> {
     let is_error = head.status().as_u16() >= 400;
-    let turn = if is_error { bodies.turn_unless_overtaken(request, seen).await } else { None };
+    let turn = if is_error { bodies.lock_unless_superseded(request, seen).await } else { None };
     if is_error && turn.is_none() {
         writer.finish_unstored().await?;
         return Err(NotStored::Overtaken);
     }
-    Ok(bodies.store.finish_successor(writer, own_key, None).await?)
+    Ok(bodies.store.commit_replacement(writer, own_key, None).await?)
 }

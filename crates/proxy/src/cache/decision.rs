@@ -21,7 +21,7 @@ pub(crate) enum LookupDecision {
 impl LookupDecision {
     /// Applies the HTTP caching rules to the lookup result `found`. Calls `revalidate` if a stale response is to be served while it is
     /// revalidated in the background.
-    pub(crate) fn of(
+    pub(crate) fn decide(
         request: &ProxyRequest,
         found: &LookupCandidate,
         revalidate: impl FnOnce(&CachedResponse),
@@ -36,7 +36,7 @@ impl LookupDecision {
                 Lookup::Serve(response) => (response, Served::Hit),
                 Lookup::ServeAndValidate(response) => (response, Served::Stale),
                 Lookup::Validate(response, Forward::Stale)
-                    if request.standing_of(&response.head) == Some(IndexStanding::Bound) =>
+                    if request.compare_with_index(&response.head) == Some(IndexStanding::Bound) =>
                 {
                     (response, Served::Hit)
                 }
@@ -50,13 +50,13 @@ impl LookupDecision {
                 Lookup::Unavailable => return Self::Unavailable,
             };
         let only_if_cached = || request.directives().only_if_cached;
-        match Grant::shared(response, request, Occasion::Later, now) {
+        match Grant::for_shared(response, request, Occasion::Later, now) {
             Some(_) if response.is_arriving() && only_if_cached() => Self::Unavailable,
             Some(grant) if response.is_arriving() => Self::Serve(
                 grant,
                 CacheResult::joined(
                     CacheStatus::forwarded(Forward::UriMiss),
-                    Reason::of_fetched(request, Forward::UriMiss, &response.head),
+                    Reason::for_fetched(request, Forward::UriMiss, &response.head),
                 ),
             ),
             Some(grant) => {

@@ -114,25 +114,25 @@ impl OriginFetch {
     }
 
     /// Makes this fetch the leader, whose response other clients may wait for.
-    pub(crate) fn leading(self, guard: LeaderGuard) -> Self {
+    pub(crate) fn with_leader_guard(self, guard: LeaderGuard) -> Self {
         Self { guard: Some(guard), ..self }
     }
 
     /// Runs the fetch only to update the cache, without building a client response.
     pub(crate) async fn run_in_background(mut self) {
         self.is_for_client = false;
-        drop(self.obtain().await);
+        drop(self.send_until_usable().await);
     }
 
     /// Asks the origin and answers the client.
     pub(crate) async fn run(mut self) -> Result<ProxyResponse, ProxyError> {
-        let obtained = self.obtain().await?;
+        let obtained = self.send_until_usable().await?;
         self.finish(obtained).await
     }
 
     /// Sends the request, and retries until the response is usable. Each retry undoes a modification of the request, which bounds the
     /// retries.
-    async fn obtain(&mut self) -> Result<ObtainedResponse, ProxyError> {
+    async fn send_until_usable(&mut self) -> Result<ObtainedResponse, ProxyError> {
         let mut first = None;
         if self.expects_stripes() {
             match Box::pin(self.stripe_by_first_byte()).await {
@@ -147,9 +147,9 @@ impl OriginFetch {
             };
             let head =
                 answer.as_ref().map(|response| (response.head.status, &response.head.extensions));
-            self.verdict = AnswerVerdict::of(&self.request, head);
-            if self.may_be_overtaken()
-                && let Some(obtained) = Box::pin(self.catch_up()).await
+            self.verdict = AnswerVerdict::classify(&self.request, head);
+            if self.may_be_superseded()
+                && let Some(obtained) = Box::pin(self.repeat_lookup()).await
             {
                 return Ok(obtained);
             }
@@ -158,13 +158,13 @@ impl OriginFetch {
             {
                 self.verdict = AnswerVerdict::Outage(Failure::Unreachable);
             }
-            if self.verdict == AnswerVerdict::Refusal && self.ends_access() {
+            if self.verdict == AnswerVerdict::Refusal && self.should_remove_on_denial() {
                 self.cache.invalidate_stale(self.request.key(), self.request.is_personal()).await;
             }
             let step = match answer {
                 Ok(response) if response.stripes.is_some() => Box::pin(self.store(response)).await,
-                Ok(response) => self.examine(response).await,
-                Err(error) => self.failed(error)?,
+                Ok(response) => self.handle_response(response).await,
+                Err(error) => self.handle_origin_error(error)?,
             };
             match step {
                 FetchStep::Done(obtained) => return Ok(obtained),
@@ -175,7 +175,7 @@ impl OriginFetch {
 
     /// Whether an "access denied" from the origin should remove the stored response. False if the stored response is itself a 403. Also
     /// false for a public file if the node changed the request's `Range`, because that change may have caused the denial.
-    fn ends_access(&self) -> bool {
+    fn should_remove_on_denial(&self) -> bool {
         self.stale.as_ref().is_none_or(|stale| stale.head.status() != StatusCode::FORBIDDEN)
             && (self.request.is_personal() || !self.plan.changes_range(&self.request))
     }
@@ -201,7 +201,7 @@ impl OriginFetch {
                 match respond(&self.cache, &self.request, &grant, result).await {
                     Ok(response) => Ok(response),
                     Err(_) => {
-                        self.cache.pass(&self.request, self.why, self.extensions.clone()).await
+                        self.cache.bypass(&self.request, self.why, self.extensions.clone()).await
                     }
                 }
             }
@@ -209,28 +209,36 @@ impl OriginFetch {
                 let is_miss =
                     self.request.method == Method::HEAD || self.owner == OwnerRole::Relays;
                 let served = if is_miss { Served::Miss } else { Served::Bypass };
-                let result = CacheResult::new(self.status(response.head.status), served, reason);
-                Ok(ProxyResponse::passed(&self.cache.bodies, &self.request, *response, result))
+                let result =
+                    CacheResult::new(self.cache_status(response.head.status), served, reason);
+                Ok(ProxyResponse::pass_through(
+                    &self.cache.bodies,
+                    &self.request,
+                    *response,
+                    result,
+                ))
             }
         }
     }
 
     /// Handles an origin response: serves or refreshes the stale response, stores or forwards the new response, or retries.
-    async fn examine(&mut self, response: OriginResponse) -> FetchStep {
+    async fn handle_response(&mut self, response: OriginResponse) -> FetchStep {
         let request = self.request.clone();
         let status = response.head.status;
         if let Some(step) = self.serve_stale(None) {
             return step;
         }
-        if let Some(plan) = self.plan.in_slices(&request, status, self.cache.store.slice_len()) {
+        if let Some(plan) =
+            self.plan.for_sliced_retry(&request, status, self.cache.store.slice_len())
+        {
             return FetchStep::Repeat(plan);
         }
-        if let Some(hint) = self.plan.blame(&request, status) {
+        if let Some(hint) = self.plan.hint_for_error(&request, status) {
             self.blamed = Some(hint);
             return FetchStep::Repeat(FetchPlan::AS_SENT);
         }
         if let Some(hint) = self.blamed.take().filter(|_| status.as_u16() < 400) {
-            self.cache.bodies.hints.note(request.key(), hint);
+            self.cache.bodies.hints.insert(request.key(), hint);
         }
         let asked =
             self.stale.as_ref().filter(|_| self.plan.revalidates() || status.as_u16() >= 400);
@@ -243,7 +251,7 @@ impl OriginFetch {
         ) {
             Outcome::Unchanged(stale) | Outcome::Extended(stale, _) => {
                 let stale = stale.clone();
-                Box::pin(self.revalidated(stale, response)).await
+                Box::pin(self.handle_revalidated(stale, response)).await
             }
             // The answer of a backup must not hide the file once its origin is back.
             Outcome::Replaced if self.verdict != AnswerVerdict::Outage(Failure::Unreachable) => {
@@ -254,23 +262,27 @@ impl OriginFetch {
             }
             Outcome::Outdated(_) => {
                 self.remove_stale(status, false).await;
-                self.pass(response, StoreObstacle::Unrelated)
+                self.forward_uncached(response, StoreObstacle::Unrelated)
             }
             _ => {
-                if status.as_u16() >= 400 && !request.is_step() {
-                    self.note_unshared(status);
+                if status.as_u16() >= 400 && !request.is_mirror_step() {
+                    self.disable_collapsing(status);
                 }
-                self.pass(response, StoreObstacle::Unrelated)
+                self.forward_uncached(response, StoreObstacle::Unrelated)
             }
         }
     }
 
     /// Handles a successful revalidation of `stale`. The updated headers are stored and shared only if the origin's response is itself
     /// cacheable.
-    async fn revalidated(&mut self, stale: CachedResponse, response: OriginResponse) -> FetchStep {
-        let status = self.status(response.head.status);
-        let may_extend = response.may_extend(&self.request, &stale.head);
-        let head = response.update(&self.request, &stale.head);
+    async fn handle_revalidated(
+        &mut self,
+        stale: CachedResponse,
+        response: OriginResponse,
+    ) -> FetchStep {
+        let status = self.cache_status(response.head.status);
+        let may_extend = response.may_update(&self.request, &stale.head);
+        let head = response.updated_head(&self.request, &stale.head);
         let former = stale.head.clone();
         let confirmed = stale.with_head(head);
         let reason = if may_extend {
@@ -279,30 +291,30 @@ impl OriginFetch {
             }
             self.cache.bodies.refusals.forget(&self.request);
             if let Some(guard) = &self.guard {
-                guard.learn_renewed_tags(&former, &confirmed.head);
+                guard.record_renewed_tags(&former, &confirmed.head);
             }
             if let Some(entry) = confirmed.entry() {
-                self.renew(entry, &confirmed.head).await;
+                self.update_stored_head(entry, &confirmed.head).await;
             }
             self.publish(FetchState::Stored(confirmed.clone(), status));
-            Reason::of_fetched(&self.request, self.why, &confirmed.head)
+            Reason::for_fetched(&self.request, self.why, &confirmed.head)
         } else {
-            self.note_unshared(StatusCode::OK);
+            self.disable_collapsing(StatusCode::OK);
             self.publish(FetchState::Unshared);
-            self.refuse_update(&confirmed.head)
+            self.record_not_updated(&confirmed.head)
         };
         let result = CacheResult::new(status, Served::Revalidated, reason);
-        FetchStep::cached(Grant::caused(confirmed, response.head.headers), result, None)
+        FetchStep::cached(Grant::for_fetcher(confirmed, response.head.headers), result, None)
     }
 
     /// Replaces the stored headers of `entry` with `head` after a revalidation. Removes the entry if its purge tags have changed and a
     /// concurrent purge cannot be ruled out.
-    async fn renew(&mut self, entry: &StoredResponse, head: &Stored) {
+    async fn update_stored_head(&mut self, entry: &StoredResponse, head: &Stored) {
         if entry.has_tags_of(head) {
             return self.cache.store.renew(entry, head).await;
         }
         // The cache cannot know of a purge of the new tags since the origin answered, but the in-flight table does.
-        if self.claim(head).is_some() {
+        if self.register_as_writer(head).is_some() {
             self.cache.store.renew(entry, head).await;
         }
         if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) {
@@ -313,18 +325,19 @@ impl OriginFetch {
     /// Stores a new response, if that is allowed and possible.
     async fn store(&mut self, response: OriginResponse) -> FetchStep {
         if let Some(stripes) = response.stripes {
-            return Box::pin(self.adopt(response, stripes)).await;
+            return Box::pin(self.adopt_striped_head(response, stripes)).await;
         }
         let request = self.request.clone();
         let status = response.head.status;
         // The rules must see whether the range was asked for with `If-Range`.
-        let sliced: Option<HeaderMap> = self.plan.slices().then(|| {
-            let mut sent = request.sent().clone();
+        let sliced: Option<HeaderMap> = self.plan.requests_slice().then(|| {
+            let mut sent = request.origin_headers().clone();
             sent.remove(http::header::IF_RANGE);
             sent
         });
-        let head = request.client_head().sent_as(sliced.as_ref().unwrap_or(request.sent()));
-        let storable = if response.is_signed_in() {
+        let head =
+            request.client_head().sent_as(sliced.as_ref().unwrap_or(request.origin_headers()));
+        let storable = if response.has_connection_auth() {
             Err(NotStored::Credentials)
         } else {
             request.policy().store(
@@ -335,11 +348,11 @@ impl OriginFetch {
             )
         };
         if storable.is_ok() && self.plan.may_be_range(&request, &response.head) {
-            if self.plan.slices() {
+            if self.plan.requests_slice() {
                 return FetchStep::Repeat(self.plan.without_range());
             }
             self.remove_stale(status, false).await;
-            return self.pass(response, StoreObstacle::Range);
+            return self.forward_uncached(response, StoreObstacle::Range);
         }
         if let Ok(Storable::Whole(head) | Storable::Part(head, _)) = &storable
             && let Some(stripes) = self.stripes_for(head, &response)
@@ -368,13 +381,13 @@ impl OriginFetch {
             }
             StoreDecision::Pass(obstacle) => (response, obstacle),
             StoreDecision::PassAndStopCollapsing(obstacle) => {
-                self.note_unshared(status);
+                self.disable_collapsing(status);
                 (response, obstacle)
             }
         };
         let is_forbidden = matches!(obstacle, StoreObstacle::Rule(rule) if rule != NotStored::Part);
         self.remove_stale(status, is_forbidden).await;
-        self.pass(response, obstacle)
+        self.forward_uncached(response, obstacle)
     }
 
     /// Starts storing a whole body while clients read it. Returns the response as `Err` if the cache cannot accept it now. If `excess` is
@@ -392,23 +405,23 @@ impl OriginFetch {
         let shared = writer.shared().clone();
         let fields = std::mem::take(&mut response.head.headers);
         let first_bytes = FirstBytes::Whole(shared.reader(0, None));
-        let status = self.status(response.head.status);
+        let status = self.cache_status(response.head.status);
         let last = self.cache.bodies.refusals.forget(&self.request);
         let bodies = &self.cache.bodies;
-        let mut limit = bodies.max_object(&self.request, len);
+        let mut limit = bodies.max_object_bytes(&self.request, len);
         let result = if let Some(reason) = excess {
             limit = bodies.store.joinable_bytes();
-            bodies.refusals.note(&self.request, reason, response.head.status, &fields, len);
+            bodies.refusals.record(&self.request, reason, response.head.status, &fields, len);
             CacheResult::new(status, Served::Miss, reason)
         } else if len.is_none() && last == Some(Reason::TooLarge) {
             // Without a length, only the last response tells that this one will outgrow the limit too.
             CacheResult::new(status, Served::Miss, Reason::TooLarge)
         } else {
-            let reason = Reason::of_fetched(&self.request, self.why, &shared.head);
+            let reason = Reason::for_fetched(&self.request, self.why, &shared.head);
             CacheResult::new(status.stored(), Served::Miss, reason)
         };
         writer.start(response, limit, self.is_for_client);
-        Ok(FetchStep::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
+        Ok(FetchStep::cached(Grant::for_fetcher(shared.into(), fields), result, Some(first_bytes)))
     }
 
     async fn begin_body(
@@ -417,7 +430,7 @@ impl OriginFetch {
         len: Option<u64>,
         is_admitted: bool,
     ) -> Option<BodyWriter> {
-        self.claim(&head)?;
+        self.register_as_writer(&head)?;
         let dropped = |why: &dyn std::fmt::Display| {
             warn_of_dropped_store(&self.cache.bodies, &self.request, why);
         };
@@ -425,7 +438,7 @@ impl OriginFetch {
             dropped(&"the disk does not answer");
             return None;
         }
-        let Some(memory) = self.cache.bodies.memory.take_first(len).await else {
+        let Some(memory) = self.cache.bodies.memory.reserve_initial(len).await else {
             dropped(&"too many others are being stored");
             return None;
         };
@@ -439,13 +452,13 @@ impl OriginFetch {
 
     /// Registers this fetch in the in-flight table as the one that stores the response. Returns `None` if a purge may apply, or another
     /// fetch is already storing it.
-    fn claim(&mut self, head: &Stored) -> Option<&LeaderGuard> {
+    fn register_as_writer(&mut self, head: &Stored) -> Option<&LeaderGuard> {
         if self.guard.is_none() {
             let request = &self.request;
             let is_same = |flight: &crate::shared::collapse::in_flight::InFlight| {
-                flight.arriving().is_some_and(|body| request.fits(&body.head))
+                flight.arriving_body().is_some_and(|body| request.matches_variant(&body.head))
             };
-            let CollapseRole::Leader(guard) = self.cache.bodies.in_flight.enter_as(
+            let CollapseRole::Leader(guard) = self.cache.bodies.in_flight.join_or_lead_at(
                 None,
                 request.key(),
                 request,
@@ -458,15 +471,15 @@ impl OriginFetch {
         }
         self.guard
             .as_ref()
-            .inspect(|guard| guard.learn_tags(head))
+            .inspect(|guard| guard.record_tags(head))
             .filter(|guard| !guard.is_outdated())
     }
 
     /// Forwards an uncached response to this client only. Retries with the original request if the node's modifications made the response
     /// unsuitable.
-    fn pass(&mut self, response: OriginResponse, obstacle: StoreObstacle) -> FetchStep {
+    fn forward_uncached(&mut self, response: OriginResponse, obstacle: StoreObstacle) -> FetchStep {
         let status = response.head.status;
-        let reason = self.refuse(&response, obstacle);
+        let reason = self.record_not_stored(&response, obstacle);
         let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
         let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
         self.publish(if is_about_request || is_outdated {
@@ -475,7 +488,8 @@ impl OriginFetch {
             FetchState::Unshared
         });
         self.guard = None;
-        if self.plan == FetchPlan::AS_SENT || self.plan.suits(&self.request, status) {
+        if self.plan == FetchPlan::AS_SENT || self.plan.can_forward_response(&self.request, status)
+        {
             return FetchStep::unshared(response, reason);
         }
         let has = |hint| self.cache.bodies.hints.has(self.request.key(), hint);
@@ -483,27 +497,27 @@ impl OriginFetch {
             && self.plan.changes_range(&self.request)
             && !self.pass_hints().into_iter().any(has)
         {
-            self.cache.bodies.hints.note(self.request.key(), UrlHint::KeepRange);
+            self.cache.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
         }
         FetchStep::Repeat(FetchPlan::AS_SENT)
     }
 
     /// Handles a request that got no response: serves the stale response, repeats the request unchanged, or fails.
-    fn failed(&mut self, error: OriginError) -> Result<FetchStep, ProxyError> {
+    fn handle_origin_error(&mut self, error: OriginError) -> Result<FetchStep, ProxyError> {
         let error = Arc::new(error);
         if let Some(step) = self.serve_stale(Some(&error)) {
             tracing::debug!(key = self.request.key(), %error, "a stale response is served");
             return Ok(step);
         }
         if matches!(*error, OriginError::Broken(_))
-            && let Some(hint) = self.plan.blame(&self.request, StatusCode::BAD_GATEWAY)
+            && let Some(hint) = self.plan.hint_for_error(&self.request, StatusCode::BAD_GATEWAY)
         {
             self.blamed = Some(hint);
             return Ok(FetchStep::Repeat(FetchPlan::AS_SENT));
         }
-        self.cache.bodies.refusals.note_failure(&self.request, &error);
+        self.cache.bodies.refusals.record_failure(&self.request, &error);
         self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
-        Err(failure(error, self.stale.is_some()))
+        Err(to_proxy_error(error, self.stale.is_some()))
     }
 
     /// Serves the stale response if the origin has failed and serving stale content is allowed. Returns `None` otherwise.
@@ -525,22 +539,22 @@ impl OriginFetch {
     }
 
     /// Disables request collapsing for this key, unless `status` results from this request's own range, conditions or signature.
-    fn note_unshared(&self, status: StatusCode) {
+    fn disable_collapsing(&self, status: StatusCode) {
         if !matches!(status.as_u16(), 304 | 412 | 416)
             && self.request.method == Method::GET
             && !may_be_about_signature(&self.request, status)
         {
             let [after_success, after_error] = self.pass_hints();
             let hint = if status.as_u16() < 400 { after_success } else { after_error };
-            self.cache.bodies.hints.note(self.request.key(), hint);
+            self.cache.bodies.hints.insert(self.request.key(), hint);
         }
     }
 
     fn pass_hints(&self) -> [UrlHint; 2] {
-        UrlHint::for_pass(self.request.head().has_credentials())
+        UrlHint::for_bypass(self.request.head().has_credentials())
     }
 
-    fn status(&self, answered: StatusCode) -> CacheStatus {
+    fn cache_status(&self, answered: StatusCode) -> CacheStatus {
         let mut status = CacheStatus::forwarded(self.why);
         if self.has_waited {
             status = status.collapsed(false);
@@ -554,6 +568,6 @@ impl OriginFetch {
 }
 
 /// The error for a client whose origin gave no response.
-pub(crate) fn failure(error: Arc<OriginError>, has_stale: bool) -> ProxyError {
+pub(crate) fn to_proxy_error(error: Arc<OriginError>, has_stale: bool) -> ProxyError {
     if has_stale { ProxyError::Unconfirmed(error) } else { ProxyError::Origin(error) }
 }

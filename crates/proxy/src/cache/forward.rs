@@ -45,15 +45,16 @@ impl HttpCache {
         body: RequestBody,
         extensions: Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
-        let mut outgoing = request.to_origin(request.method.clone(), request.forwarded(), body);
+        let mut outgoing =
+            request.to_origin(request.method.clone(), request.forwarded_headers(), body);
         *outgoing.extensions_mut() = extensions;
-        let purges = self.bodies.in_flight.purges();
+        let purges = self.bodies.in_flight.purge_count();
         let mut response = self.origins.send(&request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(HadBody);
         let purges = purges + self.invalidate_after(&routes, &request, &response).await;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         if is_read || !request.route.settings.cache || request.preset().is_some() {
-            return Ok(ProxyResponse::passed(
+            return Ok(ProxyResponse::pass_through(
                 &self.bodies,
                 &request,
                 response,
@@ -67,7 +68,7 @@ impl HttpCache {
                 .store(&request.head(), &head, response.times.requested, response.times.received)
                 .is_err()
         {
-            return Ok(ProxyResponse::passed(
+            return Ok(ProxyResponse::pass_through(
                 &self.bodies,
                 &request,
                 response,
@@ -96,8 +97,8 @@ impl HttpCache {
         if request.preset().is_some() && !keys.is_empty() {
             // They may be URLs for which the mirror has other keys.
             keys.extend(keys.iter().flat_map(|key| routes.identities(key)).collect::<Vec<_>>());
-            let changed = request.route.changed_by(request.original.path_and_query.path());
-            join_all(changed.iter().map(|prefix| self.outdate_pointers(prefix))).await;
+            let changed = request.route.prefixes_changed_by(request.original.path_and_query.path());
+            join_all(changed.iter().map(|prefix| self.mark_mutable_stale(prefix))).await;
         }
         let mut purges = 0;
         for key in &keys {
@@ -109,7 +110,7 @@ impl HttpCache {
         // A deploy reads the index that it then writes back. A `POST` is only a query there, such as `npm audit`.
         if request.preset().is_some() && request.method != Method::POST {
             for key in keys.iter().filter(|key| routes.may_have_forms(key)) {
-                self.invalidate_forms(key).await;
+                self.invalidate_derived(key).await;
             }
         }
         purges

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::boxed;
 use crate::cache::decision::LookupDecision;
-use crate::cache::fetch::{OriginFetch, OwnerRole, failure};
+use crate::cache::fetch::{OriginFetch, OwnerRole, to_proxy_error};
 use crate::cache::hot::{self, FreshSource};
 use crate::cache::lookup::LookupCandidate;
 use crate::cache::plan::FetchPlan;
@@ -31,9 +31,9 @@ use crate::upstream::OriginError;
 
 /// Maximum time that a collapsed request waits for another client's response headers. The limit is needed because a long poll cannot be
 /// told from a slow origin.
-const MAX_WAIT: Duration = Duration::from_secs(5);
+const MAX_COLLAPSE_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of other clients' fetches that a client waits for without getting a response.
-const MAX_WAITS: u32 = 3;
+const MAX_COLLAPSE_ATTEMPTS: u32 = 3;
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
@@ -60,9 +60,9 @@ impl HttpCache {
         extensions: impl FnOnce() -> Extensions,
     ) -> Answer {
         if !request.route.settings.cache {
-            return self.pass(request, Forward::Bypass, extensions()).await;
+            return self.bypass(request, Forward::Bypass, extensions()).await;
         }
-        if request.stripe.is_call() {
+        if request.stripe.is_control() {
             return Ok(self.answer_call(request).await);
         }
         let mut found = self.look_up(request, true).await;
@@ -70,14 +70,14 @@ impl HttpCache {
         let mut decision = self.decide(request, &found);
         if let LookupDecision::Serve(grant, result) = &decision {
             if result.served == Served::Hit {
-                hot::note(self, request, found.variants.as_ref(), grant);
+                hot::insert_response(self, request, found.variants.as_ref(), grant);
             }
             if let Ok(mut response) = respond(self, request, grant, *result).await {
                 if response.head.status().as_u16() >= 400 && self.origins.members.is_some() {
-                    return self.or_from_holders(request, Ok(response)).await;
+                    return self.fall_back_to_holders(request, Ok(response)).await;
                 }
-                if request.is_step()
-                    && let Some(source) = FreshSource::of(&found, grant)
+                if request.is_mirror_step()
+                    && let Some(source) = FreshSource::from_grant(&found, grant)
                 {
                     response.head.extensions_mut().insert(source);
                 }
@@ -96,14 +96,15 @@ impl HttpCache {
                 {
                     return relayed;
                 }
-                let passed = self.pass(request, Forward::Miss, extensions()).await;
-                return self.or_from_holders(request, passed).await;
+                let passed = self.bypass(request, Forward::Miss, extensions()).await;
+                return self.fall_back_to_holders(request, passed).await;
             }
             decision = self.decide(request, &found);
         }
         // A mirror has no long polls, and a client that gave up waiting would fetch a large file once more.
         let settings = &request.route.settings;
-        let max_wait = if request.is_step() { settings.response_timeout } else { MAX_WAIT };
+        let max_wait =
+            if request.is_mirror_step() { settings.response_timeout } else { MAX_COLLAPSE_WAIT };
         // A request that has come back through a loop of origins would wait for itself.
         let is_alone =
             !request.client.is_member && self.origins.client_for(request).is_loop(&request.headers);
@@ -127,7 +128,7 @@ impl HttpCache {
         request: &Arc<ProxyRequest>,
         found: &LookupCandidate,
     ) -> LookupDecision {
-        LookupDecision::of(request, found, |stale| {
+        LookupDecision::decide(request, found, |stale| {
             self.revalidate_in_background(request, stale, found);
         })
     }
@@ -141,10 +142,10 @@ impl HttpCache {
     ) {
         let request = Arc::new(request.for_background(&stale.head));
         let is_same = |flight: &InFlight| {
-            flight.arriving().is_some() || is_same_variant(found, flight, &request)
+            flight.arriving_body().is_some() || is_same_variant(found, flight, &request)
         };
         if let CollapseRole::Leader(guard) =
-            self.bodies.in_flight.enter(request.key(), &request, Some(found.purges), is_same)
+            self.bodies.in_flight.join_or_lead(request.key(), &request, Some(found.purges), is_same)
         {
             let plan = FetchPlan::new(self, &request, Some(stale), false);
             let fetch = OriginFetch::new(
@@ -155,7 +156,7 @@ impl HttpCache {
                 Forward::Stale,
                 found.purges,
             );
-            self.bodies.background.spawn(fetch.leading(guard).run_in_background());
+            self.bodies.background.spawn(fetch.with_leader_guard(guard).run_in_background());
         }
     }
 }
@@ -166,8 +167,9 @@ fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRe
     let variants = found.variants.as_ref();
     flight.is_waiting()
         && flight.cause.client.is_https == request.client.is_https
-        && variants
-            .is_none_or(|(variants, _)| variants.are_same(request.sent(), flight.cause.sent()))
+        && variants.is_none_or(|(variants, _)| {
+            variants.select_same_variant(request.origin_headers(), flight.cause.origin_headers())
+        })
 }
 
 impl Miss {
@@ -196,11 +198,11 @@ impl Miss {
             };
             if let Some(answer) = answer {
                 if self.cache.origins.members.is_some() {
-                    return self.cache.or_from_holders(&self.request, answer).await;
+                    return self.cache.fall_back_to_holders(&self.request, answer).await;
                 }
                 return answer;
             }
-            self.is_alone |= self.waits >= MAX_WAITS || Instant::now() >= self.deadline;
+            self.is_alone |= self.waits >= MAX_COLLAPSE_ATTEMPTS || Instant::now() >= self.deadline;
             found = Box::pin(self.cache.look_up(&self.request, true)).await;
             decision = self.cache.decide(&self.request, &found);
         }
@@ -222,7 +224,7 @@ impl Miss {
         let request = self.request.clone();
         // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
         // A mirror needs the body for the next outage.
-        let for_others = self.waits > 0 && !self.is_alone || request.is_step();
+        let for_others = self.waits > 0 && !self.is_alone || request.is_mirror_step();
         let plan = FetchPlan::new(&cache, &request, stale.as_ref(), for_others);
         let is_first_try = self.waits == 0 && self.owner == OwnerRole::Supplies;
         if is_first_try && stale.is_none() && plan.is_shareable() && cache.should_relay(&request) {
@@ -240,7 +242,12 @@ impl Miss {
                     && found.may_join(flight)
                     && (!is_personal || flight.cause.head().has_same_credentials(&request.head()))
             };
-            match cache.bodies.in_flight.enter(request.key(), &request, Some(found.purges), fits) {
+            match cache.bodies.in_flight.join_or_lead(
+                request.key(),
+                &request,
+                Some(found.purges),
+                fits,
+            ) {
                 CollapseRole::Leader(guard) => {
                     Some(self.confirm_lead(guard, stale.as_ref()).await?)
                 }
@@ -258,17 +265,19 @@ impl Miss {
             return Some(boxed::in_place(|| fetch.run()).await);
         };
         let flight = guard.flight.clone();
-        let leading =
-            DetachableFuture::new(boxed::in_place(|| fetch.leading(guard).run()), move |fetch| {
+        let leading = DetachableFuture::new(
+            boxed::in_place(|| fetch.with_leader_guard(guard).run()),
+            move |fetch| {
                 if flight.has_followers() {
                     cache.bodies.background.spawn(async move {
                         tokio::select! {
                             _ = fetch => {}
-                            () = flight.abandoned() => {}
+                            () = flight.wait_until_abandoned() => {}
                         }
                     });
                 }
-            });
+            },
+        );
         Some(leading.await)
     }
 
@@ -300,42 +309,49 @@ impl Miss {
         why: Forward,
     ) -> Option<Answer> {
         self.waits += 1;
-        let (response, status) = match timeout_at(self.deadline, flight.state()).await.ok()? {
-            FetchState::Arriving(body) => (body.into(), CacheStatus::forwarded(why)),
-            FetchState::Stored(response, status) => (response, status),
-            FetchState::Waiting | FetchState::Retry => return None,
-            FetchState::Unshared => {
-                // The leader's credentials may have been the reason, so clients without any try once more together.
-                self.is_alone =
-                    self.request.head().has_credentials() || !flight.cause.head().has_credentials();
-                return None;
-            }
-            FetchState::Failed(how, error) => {
-                let is_refusal = |error: &Arc<OriginError>| {
-                    AnswerVerdict::of(&self.request, Err(error)) == AnswerVerdict::Refusal
-                };
-                let stale = stale.filter(|_| !error.as_ref().is_some_and(is_refusal));
-                if let Some(grant) = stale
-                    .as_ref()
-                    .and_then(|stale| self.cache.grant_in_outage(&self.request, stale, how))
-                {
-                    let status = CacheResult::origin_error(grant.head(), now()).status;
-                    let result = CacheResult::joined(status, Reason::OriginError);
-                    return Some(self.serve(&grant, result).await);
+        let (response, status) =
+            match timeout_at(self.deadline, flight.wait_for_response()).await.ok()? {
+                FetchState::Arriving(body) => (body.into(), CacheStatus::forwarded(why)),
+                FetchState::Stored(response, status) => (response, status),
+                FetchState::Waiting | FetchState::Retry => return None,
+                FetchState::Unshared => {
+                    // The leader's credentials may have been the reason, so clients without any try once more together.
+                    self.is_alone = self.request.head().has_credentials()
+                        || !flight.cause.head().has_credentials();
+                    return None;
                 }
-                // Any other error may have been that of one connection. After a timeout, the client has waited long enough.
-                let is_final = |error: &Arc<OriginError>| matches!(**error, OriginError::TimedOut);
-                return error.filter(is_final).map(|error| Err(failure(error, stale.is_some())));
-            }
-        };
-        let Some(grant) =
-            Grant::shared(&response, &self.request, Occasion::Waited(flight.cause.head()), now())
-        else {
+                FetchState::Failed(how, error) => {
+                    let is_refusal = |error: &Arc<OriginError>| {
+                        AnswerVerdict::classify(&self.request, Err(error)) == AnswerVerdict::Refusal
+                    };
+                    let stale = stale.filter(|_| !error.as_ref().is_some_and(is_refusal));
+                    if let Some(grant) = stale
+                        .as_ref()
+                        .and_then(|stale| self.cache.grant_in_outage(&self.request, stale, how))
+                    {
+                        let status = CacheResult::origin_error(grant.head(), now()).status;
+                        let result = CacheResult::joined(status, Reason::OriginError);
+                        return Some(self.serve(&grant, result).await);
+                    }
+                    // Any other error may have been that of one connection. After a timeout, the client has waited long enough.
+                    let is_final =
+                        |error: &Arc<OriginError>| matches!(**error, OriginError::TimedOut);
+                    return error
+                        .filter(is_final)
+                        .map(|error| Err(to_proxy_error(error, stale.is_some())));
+                }
+            };
+        let Some(grant) = Grant::for_shared(
+            &response,
+            &self.request,
+            Occasion::Waited(flight.cause.head()),
+            now(),
+        ) else {
             // Clients with another variant can still share a fetch. Those with other credentials cannot.
-            self.is_alone |= self.request.fits(&response.head);
+            self.is_alone |= self.request.matches_variant(&response.head);
             return None;
         };
-        let reason = Reason::of_fetched(&self.request, why, &response.head);
+        let reason = Reason::for_fetched(&self.request, why, &response.head);
         Some(self.serve(&grant, CacheResult::joined(status, reason)).await)
     }
 
@@ -344,7 +360,7 @@ impl Miss {
             Ok(response) => Ok(response),
             Err(_) => {
                 self.cache
-                    .pass(&self.request, Forward::Miss, std::mem::take(&mut self.extensions))
+                    .bypass(&self.request, Forward::Miss, std::mem::take(&mut self.extensions))
                     .await
             }
         }

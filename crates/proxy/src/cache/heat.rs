@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 pub(crate) const SMALL_BYTES: u64 = 16 * 1024;
 /// The number of recent relays of a response after which the next request stores a local copy. A lower value would waste space, because
 /// many responses are requested only twice.
-const HOT: f64 = 2.0;
+const HOT_RELAY_COUNT: f64 = 2.0;
 /// A counting period ends after `cache capacity / PERIODS_PER_CAPACITY` bytes have been relayed.
 const PERIODS_PER_CAPACITY: u64 = 8;
 /// Maximum number of keys per counting period. Reaching it starts a new period. The two periods' tables then take 1.1 MiB.
@@ -46,14 +46,14 @@ impl RelayHeat {
     /// Counts a request, and returns whether the response is popular enough for a local copy. A whole-body request counts immediately, so
     /// that a burst of clients shares one transfer.
     pub(crate) fn note_request(&self, key: &str, is_whole: bool) -> bool {
-        self.warm(key, if is_whole { 1.0 } else { 0.0 }, 0) >= HOT
+        self.add_relay_count(key, if is_whole { 1.0 } else { 0.0 }, 0) >= HOT_RELAY_COUNT
     }
 
     /// Records that `len` bytes were relayed for `key`. For a range response, `complete_len` is the file's length, and the range counts as
     /// a fraction of one request.
     pub(crate) fn note_response(&self, key: &str, len: u64, complete_len: Option<u64>) {
         let share = |whole: u64| (len.max(SMALL_BYTES) as f64 / whole as f64).min(1.0);
-        self.warm(key, complete_len.map_or(0.0, share), len);
+        self.add_relay_count(key, complete_len.map_or(0.0, share), len);
     }
 
     /// Whether a body of `len` bytes counts as large. Copying a large body evicts many local responses, so only concurrent requests justify
@@ -64,11 +64,11 @@ impl RelayHeat {
 
     /// Decrements the relay count of a [large](Self::is_large) body when a transfer ends, so that only concurrent requests count.
     pub(crate) fn note_end(&self, key: &str) {
-        self.warm(key, -1.0, 0);
+        self.add_relay_count(key, -1.0, 0);
     }
 
     /// Adds `more` to the key's relay count and `bytes` to the period's total. Returns the previous count.
-    fn warm(&self, key: &str, more: f64, bytes: u64) -> f64 {
+    fn add_relay_count(&self, key: &str, more: f64, bytes: u64) -> f64 {
         let hash = self.hasher.hash_one(key);
         let Periods { current, previous, relayed_bytes } = &mut *self.periods.lock();
         let heat = current.get(&hash).or(previous.get(&hash)).copied().unwrap_or_default();

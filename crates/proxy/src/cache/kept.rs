@@ -39,7 +39,7 @@ impl HttpCache {
     /// Whether `stale` stays cached when the origin sends an uncacheable response, such as a captive portal page. True for kept
     /// (eviction-protected) content, unless the request uses the client's credentials and the origin forbids caching (`is_forbidden`),
     /// which may mean revoked access.
-    pub(super) fn outlasts_unstored(
+    pub(super) fn should_retain_stale(
         &self,
         request: &ProxyRequest,
         stale: &CachedResponse,
@@ -57,12 +57,12 @@ impl HttpCache {
         how: Failure,
     ) -> Option<Grant> {
         Grant::on_error(stale, request, how)
-            .or_else(|| self.is_kept(request, stale).then(|| Grant::kept(stale, request))?)
+            .or_else(|| self.is_kept(request, stale).then(|| Grant::for_kept(stale, request))?)
     }
 
     /// If `answer` shows that the origin failed or removed the content, tries to serve another member's stored copy. Otherwise returns
     /// `answer`.
-    pub(super) fn or_from_holders<'a>(
+    pub(super) fn fall_back_to_holders<'a>(
         &'a self,
         request: &'a Arc<ProxyRequest>,
         answer: Result<ProxyResponse, ProxyError>,
@@ -70,12 +70,12 @@ impl HttpCache {
         Box::pin(async move {
             let is_failure = match &answer {
                 Ok(ProxyResponse { head, .. }) => {
-                    StatusClass::of(head.status()) == StatusClass::Outage
+                    StatusClass::from_status(head.status()) == StatusClass::Outage
                         || is_withdrawal(request, head.status())
                             && !HubRequest::is_absent(head.status(), head.headers())
                 }
                 Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
-                    AnswerVerdict::of(request, Err(error)) != AnswerVerdict::Refusal
+                    AnswerVerdict::classify(request, Err(error)) != AnswerVerdict::Refusal
                 }
                 Err(ProxyError::NotStored | ProxyError::NoMajority) => true,
             };
@@ -86,15 +86,18 @@ impl HttpCache {
             {
                 return answer;
             }
-            let asking =
-                self.origins.ask_holders(request, request.method.clone(), request.forwarded());
+            let asking = self.origins.ask_holders(
+                request,
+                request.method.clone(),
+                request.forwarded_headers(),
+            );
             let Some(held) = asking.await else { return answer };
             let result = CacheResult::new(
                 CacheStatus::forwarded(Forward::UriMiss),
                 Served::Stale,
                 Reason::OriginError,
             );
-            Ok(ProxyResponse::passed(&self.bodies, request, held, result))
+            Ok(ProxyResponse::pass_through(&self.bodies, request, held, result))
         })
     }
 
@@ -131,7 +134,7 @@ impl HttpCache {
         let by_commit = || {
             let located = &request.mirrored.as_ref()?.located;
             let path = request.preset()?.versioned_path(&located.place.path, head.headers())?;
-            request.route.moved(located, path)
+            request.route.relocate(located, path)
         };
         by_commit().is_some_and(|located| self.store.is_kept_anywhere(&located.target.key))
     }

@@ -65,36 +65,39 @@ impl HttpCache {
             }
             _ => None,
         };
-        let purges = self.bodies.in_flight.purges();
+        let purges = self.bodies.in_flight.purge_count();
         let mut found = find_stored(store, request).await;
-        found.entry.take_if(|entry| self.bodies.fills.is_useless_to(request, entry.slices));
+        found.entry.take_if(|entry| self.bodies.fills.is_unjoinable_for(request, entry.slices));
         let mut response = found.entry.take().map(CachedResponse::from);
-        self.outdate(request, &mut response);
+        self.mark_stale_if_outdated(request, &mut response);
         let is_fresh = |response: &CachedResponse| {
             !response.head.is_never_fresh() && response.head.freshness().is_fresh(now())
         };
         if !response.as_ref().is_some_and(is_fresh) {
-            let has_successor =
-                match self.bodies.in_flight.arriving(request.key(), |head| request.fits(head)) {
-                    Some(body) if body.has_ended() => {
-                        // Only the last step of storing it is under way.
-                        body.is_stored().await;
-                        true
-                    }
-                    Some(body) => {
-                        response = Some(body.into());
-                        false
-                    }
-                    // A store that has ended while the disk was read is in neither place.
-                    None => response
-                        .as_ref()
-                        .and_then(CachedResponse::entry)
-                        .is_some_and(|entry| store.has_replaced(entry)),
-                };
+            let has_successor = match self
+                .bodies
+                .in_flight
+                .find_arriving_body(request.key(), |head| request.matches_variant(head))
+            {
+                Some(body) if body.has_ended() => {
+                    // Only the last step of storing it is under way.
+                    body.wait_until_stored().await;
+                    true
+                }
+                Some(body) => {
+                    response = Some(body.into());
+                    false
+                }
+                // A store that has ended while the disk was read is in neither place.
+                None => response
+                    .as_ref()
+                    .and_then(CachedResponse::entry)
+                    .is_some_and(|entry| store.has_replaced(entry)),
+            };
             if has_successor {
                 found = find_stored(store, request).await;
                 response = found.entry.take().map(CachedResponse::from);
-                self.outdate(request, &mut response);
+                self.mark_stale_if_outdated(request, &mut response);
             }
         }
         if unsure_until.is_some() && !self.serves_without_majority(request) {
@@ -113,16 +116,16 @@ impl HttpCache {
 
     /// Marks `found` stale if a soft purge covers it or the package index that lists it has changed. Clears `found` if the index has
     /// replaced the file. A mirror's shared body stays fresh, because the URL entry that points to it is revalidated instead.
-    fn outdate(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
+    fn mark_stale_if_outdated(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
         let Some(response) = found else { return };
         let purges = &self.store.soft_purges;
         let head = &response.head;
-        let stale = match request.standing_of(head) {
+        let stale = match request.compare_with_index(head) {
             Some(IndexStanding::Replaced) => return *found = None,
             Some(IndexStanding::Doubted(since_ms)) => {
                 Some(head.stale_since(Timestamp::from_unix_ms(since_ms).min(now())))
             }
-            _ => purges.marked(request.key(), head, || request.pointer(head)),
+            _ => purges.stale_copy_if_purged(request.key(), head, || request.mutable_url(head)),
         };
         if let Some(stale) = stale
             && !request.is_for_shared_body()

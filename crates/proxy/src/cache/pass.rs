@@ -16,14 +16,14 @@ use crate::upstream::no_body;
 
 impl HttpCache {
     /// Whether `request` skips request collapsing because a recent response for its key was uncacheable (hit-for-pass).
-    pub(crate) fn is_passed(&self, request: &ProxyRequest) -> bool {
+    pub(crate) fn is_hit_for_pass(&self, request: &ProxyRequest) -> bool {
         let has = |hint| self.bodies.hints.has(request.key(), hint);
-        let [after_success, after_error] = UrlHint::for_pass(request.head().has_credentials());
+        let [after_success, after_error] = UrlHint::for_bypass(request.head().has_credentials());
         has(after_success) || has(after_error) && !self.origins.has_other_owner(request)
     }
 
     /// Forwards a `GET` or `HEAD` directly to the origin, bypassing the cache and the other cluster members.
-    pub(crate) fn pass<'a>(
+    pub(crate) fn bypass<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,
         why: Forward,
@@ -34,11 +34,11 @@ impl HttpCache {
                 return Err(ProxyError::NotStored);
             }
             let mut outgoing =
-                request.to_origin(request.method.clone(), request.forwarded(), no_body());
+                request.to_origin(request.method.clone(), request.forwarded_headers(), no_body());
             *outgoing.extensions_mut() = extensions;
             let response = self.origins.send(request, outgoing, FirstHop::Origin).await?;
-            let result = CacheResult::bypass(why, Reason::of_pass(request, why));
-            Ok(ProxyResponse::passed(&self.bodies, request, response, result))
+            let result = CacheResult::bypass(why, Reason::for_bypass(request, why));
+            Ok(ProxyResponse::pass_through(&self.bodies, request, response, result))
         })
     }
 }

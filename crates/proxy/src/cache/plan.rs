@@ -7,7 +7,7 @@ use crate::body::fill::reader::SHORT_RANGE_BYTES;
 use crate::cache::service::HttpCache;
 use crate::extent::may_be_range;
 use crate::ranges::range_field;
-use crate::request::{CONDITIONS, ProxyRequest};
+use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::route::OriginAddress;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::sharing::CachedResponse;
@@ -55,7 +55,7 @@ impl FetchPlan {
         for_others: bool,
     ) -> Self {
         let has = |hint| cache.bodies.hints.has(request.key(), hint);
-        let is_storable = !request.directives().no_store && !cache.is_passed(request);
+        let is_storable = !request.directives().no_store && !cache.is_hit_for_pass(request);
         let may_slice = || {
             is_storable
                 && !request.is_signed
@@ -65,7 +65,7 @@ impl FetchPlan {
         let slice = request
             .range()
             .filter(|_| may_slice())
-            .and_then(|range| first_slice(range, cache.store.slice_len()));
+            .and_then(|range| first_slice_range(range, cache.store.slice_len()));
         // A 304 would prolong an error, and only confirms the error page.
         let is_confirmable = stale.is_some_and(|stale| {
             stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)
@@ -91,7 +91,7 @@ impl FetchPlan {
         self.conditions == Conditions::Revalidate
     }
 
-    pub(crate) fn slices(&self) -> bool {
+    pub(crate) fn requests_slice(&self) -> bool {
         matches!(self.range, RangePlan::Slice(_))
     }
 
@@ -104,7 +104,7 @@ impl FetchPlan {
     }
 
     /// Returns a plan that requests only the first slice, if the origin rejected a request for a whole large body with 400 or 413.
-    pub(crate) fn in_slices(
+    pub(crate) fn for_sliced_retry(
         &self,
         request: &ProxyRequest,
         status: StatusCode,
@@ -132,7 +132,7 @@ impl FetchPlan {
         stale: Option<&CachedResponse>,
     ) {
         if self.conditions != Conditions::AsSent {
-            for name in &CONDITIONS {
+            for name in &CONDITIONAL_HEADERS {
                 fields.remove(name);
             }
         }
@@ -171,7 +171,11 @@ impl FetchPlan {
     }
 
     /// Finds the request modification that may have caused the error `status`, and returns the hint that disables that modification.
-    pub(crate) fn blame(&self, request: &ProxyRequest, status: StatusCode) -> Option<UrlHint> {
+    pub(crate) fn hint_for_error(
+        &self,
+        request: &ProxyRequest,
+        status: StatusCode,
+    ) -> Option<UrlHint> {
         match status.as_u16() {
             ..400 | 404 | 410 | 429 => None,
             _ if self.changes_range(request) => Some(UrlHint::KeepRange),
@@ -181,7 +185,7 @@ impl FetchPlan {
     }
 
     /// Whether a response with `status` is also valid for the client's unmodified request, and so can be forwarded.
-    pub(crate) fn suits(&self, request: &ProxyRequest, status: StatusCode) -> bool {
+    pub(crate) fn can_forward_response(&self, request: &ProxyRequest, status: StatusCode) -> bool {
         let has_guard =
             [IF_MATCH, IF_UNMODIFIED_SINCE].iter().any(|name| request.headers.contains_key(name));
         let is_unguarded = has_guard && self.conditions != Conditions::AsSent;
@@ -205,7 +209,7 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
 
 /// Maps the client's `Range` header to the slice of `len` bytes in which its first range starts. Suffix ranges, `bytes=0-` and short ranges
 /// far into a slice are not widened. Returns `None` if the header cannot be parsed.
-fn first_slice(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
+fn first_slice_range(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
     let ranges = field.to_str().ok()?.strip_prefix("bytes=")?;
     let first = ranges.split(',').next()?.trim();
     // The whole body is better stored whole, and the slice of a suffix is not known without the length.
@@ -241,7 +245,7 @@ mod tests {
             ("bytes=18446744073709551615-", None),
             ("lines=1-2", None),
         ] {
-            let slice = first_slice(&HeaderValue::from_static(range), 100);
+            let slice = first_slice_range(&HeaderValue::from_static(range), 100);
             assert_eq!(slice, expected.map(HeaderValue::from_static), "{range}");
         }
     }

@@ -72,7 +72,7 @@ impl HttpCache {
             let response = self.origins.send_to_owner(request, &outgoing, true).await?;
             let len = response.body.size_hint().exact();
             if let Some(len) = len {
-                let range = response.extent().0;
+                let range = response.range_and_total_len().0;
                 self.heat.note_response(
                     request.key(),
                     len,
@@ -88,7 +88,7 @@ impl HttpCache {
             {
                 let mut fields = request.headers.clone();
                 fields.remove(CACHE_CONTROL);
-                self.copy_in_background(Arc::new(request.derived(Method::GET, fields)));
+                self.copy_in_background(Arc::new(request.subrequest(Method::GET, fields)));
             }
             let mut fetch = OriginFetch::new(self, request, FetchPlan::AS_SENT, None, why, purges);
             fetch.extensions = std::mem::take(outgoing.extensions_mut());
@@ -102,7 +102,7 @@ impl HttpCache {
                         let _held = &relay;
                     });
                     ProxyResponse {
-                        body: ProxyBody::Stream(Delivery::of_stream(body, len)),
+                        body: ProxyBody::Stream(Delivery::from_stream(body, len)),
                         ..response
                     }
                 }

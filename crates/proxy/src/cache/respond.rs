@@ -16,8 +16,8 @@ use crate::ranges::{MultipartFraming, content_range, remove_checksums};
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::VERIFIED;
-use crate::request::stripe::{STRIPED, StripeLayout, StripeRole};
+use crate::request::mirrored::VERIFIED_HEADER;
+use crate::request::stripe::{STRIPE_LAYOUT_HEADER, StripeLayout, StripeRole};
 use crate::shared::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
 
@@ -98,7 +98,7 @@ pub(crate) async fn respond(
         _ if for_member.is_some() => {
             to.fields.insert(CONTENT_LENGTH, 0.into());
             to.fields.insert(
-                STRIPED,
+                STRIPE_LAYOUT_HEADER,
                 for_member.and_then(StripeLayout::to_value).ok_or(UnusableResponse)?,
             );
             (head.status(), ProxyBody::Empty)
@@ -130,8 +130,9 @@ fn stripes_of(
         CachedBody::Stored(entry) if !request.stripe.is_slice() => {
             let body = cache.striped_body(entry)?;
             // Another member reads from all, so that a member with a copy of each slice does not send more than its share.
-            (request.stripe == StripeRole::TakesHead || !cache.store.has_each_slice(&body))
-                .then(|| StripeLayout { is_new: result.served == Served::Miss, ..body.stripes() })
+            (request.stripe == StripeRole::TakesHead || !cache.store.has_each_slice(&body)).then(
+                || StripeLayout { is_new: result.served == Served::Miss, ..body.stripe_layout() },
+            )
         }
         _ => None,
     }
@@ -161,15 +162,15 @@ impl Responder<'_> {
             return Ok(ProxyBody::Bytes(bytes));
         }
         let mut reader = self.open(start..end.unwrap_or(u64::MAX)).await?;
-        reader.keep_checksum();
+        reader.start_checksum();
         if self.request.client.is_member
-            && self.request.is_step()
+            && self.request.is_mirror_step()
             && let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
-            && let Some(body) = entry.sliced()
+            && let Some(body) = entry.sliced_body()
             && let store = self.cache.store.uncounted()
-            && let Some(sums) = store.vouch(&body, start..end).await
+            && let Some(sums) = store.verified_sums_header(&body, start..end).await
         {
-            self.fields.insert(VERIFIED, sums);
+            self.fields.insert(VERIFIED_HEADER, sums);
             reader.is_vouched = true;
         }
         Ok(ProxyBody::Stream(Delivery::new(reader, end.map(|end| end - start))))
@@ -250,10 +251,12 @@ impl Responder<'_> {
         let body = self.grant.body().clone();
         if let CachedBody::Arriving(arriving) = &body {
             let place = arriving.reader(range.start, arriving.len.map(|_| range.end));
-            if arriving.is_far(range.start) || place.is_too_late() {
+            if arriving.is_far_ahead(range.start) || place.is_too_late() {
                 return Err(UnusableResponse);
             }
-            return Ok(self.reader(body.clone(), range).reading(arriving.clone(), place));
+            return Ok(self
+                .reader(body.clone(), range)
+                .with_shared_source(arriving.clone(), place));
         }
         let mut reader = self.reader(body, range);
         let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);

@@ -124,7 +124,7 @@ impl ProxyResponse {
     }
 
     /// Creates an empty, uncacheable 204 response.
-    pub(crate) fn without_content(request: &ProxyRequest) -> Self {
+    pub(crate) fn no_content(request: &ProxyRequest) -> Self {
         let mut head = Response::new(());
         *head.status_mut() = StatusCode::NO_CONTENT;
         // A member of an earlier version would take it for the origin's response.
@@ -136,7 +136,7 @@ impl ProxyResponse {
 
     /// Overwrites the cache result and this node's `Cache-Status` entry. Used when a hit was only one step of a request with a different
     /// overall outcome.
-    pub(crate) fn restate(&mut self, served: Served, reason: Reason) {
+    pub(crate) fn override_result(&mut self, served: Served, reason: Reason) {
         self.result = CacheResult::new(self.result.status, served, reason);
         if let Entry::Occupied(mut lines) = self.head.headers_mut().entry(CACHE_STATUS)
             && let Some(last_line) = lines.iter_mut().last()
@@ -146,7 +146,7 @@ impl ProxyResponse {
     }
 
     /// Wraps an origin response that is streamed to a single client without being cached.
-    pub(crate) fn passed(
+    pub(crate) fn pass_through(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
         response: OriginResponse,
@@ -159,8 +159,8 @@ impl ProxyResponse {
             ProxyBody::Empty
         } else {
             let len = body.size_hint().exact();
-            ProxyBody::Stream(Delivery::passing(
-                OriginStream::passing(bodies, request, &head, times, body, owner, sums),
+            ProxyBody::Stream(Delivery::from_origin(
+                OriginStream::for_pass_through(bodies, request, &head, times, body, owner, sums),
                 len,
             ))
         };
@@ -174,7 +174,7 @@ impl ProxyBody {
         match self {
             Self::Empty | Self::Unsatisfiable(_) => None,
             Self::Stored(body) => body.rest(0),
-            Self::Bytes(bytes) => Some(Delivery::of(bytes)),
+            Self::Bytes(bytes) => Some(Delivery::from_bytes(bytes)),
             Self::Stream(delivery) => Some(delivery),
         }
     }
@@ -187,7 +187,7 @@ impl StoredBody {
         let Self { object, range, bodies, request } = self;
         let len = range.end - range.start - sent;
         Some(Delivery::new(
-            DeliveryReader::continuing(&bodies, &request, object, range, sent)?,
+            DeliveryReader::resume_stored(&bodies, &request, object, range, sent)?,
             Some(len),
         ))
     }

@@ -12,10 +12,10 @@ use crate::records::Revocation;
 /// Maximum number of keys scanned per prefix.
 const MAX_KEYS: usize = 16 * 1024;
 /// Maximum number of keys purged concurrently.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_PURGES: usize = 32;
 /// Minimum interval before an access revocation that matched no local response is recorded again. Such a revocation is recorded only
 /// because an offline member or disk may hold matching responses.
-const BLIND_INTERVAL: Duration = Duration::from_mins(1);
+const UNMATCHED_REVOKE_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
     /// Removes the responses under `key` because the origin no longer serves them. `ends_login` is true if the cause is that a user lost
@@ -34,12 +34,16 @@ impl HttpCache {
         let has_found = self.revoke_here(&keys).await;
         let members = self.origins.members.as_ref();
         if let Some(members) = members {
-            members.tell_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
+            members.notify_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
         }
-        let lacks_cache = members.is_some_and(Peers::lacks_member) || self.store.may_lack_disk();
-        let is_recorded =
-            || self.blind_revocations.get(&keys).is_some_and(|((), age)| age < BLIND_INTERVAL);
-        if !has_found && lacks_cache && !is_recorded() && self.record(&keys).await {
+        let lacks_cache =
+            members.is_some_and(Peers::has_unreachable_member) || self.store.may_lack_disk();
+        let is_recorded = || {
+            self.blind_revocations
+                .get(&keys)
+                .is_some_and(|((), age)| age < UNMATCHED_REVOKE_INTERVAL)
+        };
+        if !has_found && lacks_cache && !is_recorded() && self.record_revocation(&keys).await {
             self.blind_revocations.insert(&keys, ());
         }
     }
@@ -59,19 +63,19 @@ impl HttpCache {
             return false;
         }
         let remove = |key: String| async move { _ = store.remove(&key).await };
-        stream::iter(keys.clone()).for_each_concurrent(AT_ONCE, remove).await;
-        if !self.record(revocation).await
+        stream::iter(keys.clone()).for_each_concurrent(MAX_CONCURRENT_PURGES, remove).await;
+        if !self.record_revocation(revocation).await
             && let Some(members) = &self.origins.members
         {
             // Only these have replicas.
             keys.retain(|key| store.is_kept_anywhere(key));
             let purge = |key: String| async move { members.remove(PurgeScope::Key, &key).await };
-            stream::iter(keys).for_each_concurrent(AT_ONCE, purge).await;
+            stream::iter(keys).for_each_concurrent(MAX_CONCURRENT_PURGES, purge).await;
         }
         true
     }
 
-    async fn record(&self, revocation: &Revocation) -> bool {
+    async fn record_revocation(&self, revocation: &Revocation) -> bool {
         match self.record_source() {
             Some(source) => source.revoke(revocation).await,
             None => false,

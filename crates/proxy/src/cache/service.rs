@@ -61,16 +61,16 @@ impl HttpCache {
     /// purge counter, so that the caller can tell its own purges from concurrent ones.
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let what = Purge::Key(key.to_owned());
-        self.bodies.in_flight.outdate(&what);
+        self.bodies.in_flight.mark_purged(&what);
         self.store.invalidate(key).await;
-        self.bodies.in_flight.outdate(&what);
+        self.bodies.in_flight.mark_purged(&what);
         2
     }
 
     /// Removes a mirror's derived entries for a URL (all keys with the prefix `{key}#`) on all members.
-    pub(crate) async fn invalidate_forms(&self, key: &str) {
+    pub(crate) async fn invalidate_derived(&self, key: &str) {
         let prefix = format!("{key}#");
-        self.bodies.in_flight.outdate(&Purge::Prefix(prefix.clone()));
+        self.bodies.in_flight.mark_purged(&Purge::Prefix(prefix.clone()));
         self.store.remove_variants(key).await;
         if let Some(members) = &self.origins.members {
             members.remove(PurgeScope::Prefix, &prefix).await;
@@ -79,7 +79,7 @@ impl HttpCache {
 
     /// Marks a mirror's mutable responses (such as tags and indexes) and 404s under `prefix` as stale on all members. They stay stored for
     /// use in an outage.
-    pub(crate) async fn outdate_pointers(&self, prefix: &str) {
+    pub(crate) async fn mark_mutable_stale(&self, prefix: &str) {
         let rule = pointer_rule(prefix);
         let is_done = match &self.origins.members {
             Some(members) => members.purge_softly(&rule).await,

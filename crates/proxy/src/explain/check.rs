@@ -19,7 +19,7 @@ use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
-use crate::request::mirrored::{MirrorStep, parsed};
+use crate::request::mirrored::{MirrorStep, parse_header};
 use crate::request::{ProxyRequest, WARMING};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::stored_response::StoredResponse;
@@ -32,8 +32,8 @@ pub const WITH_SIZES: &str = "straightway-with-sizes";
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a whole check. It is below the one minute that CLI commands wait for a node.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
-const RETRY: Duration = Duration::from_millis(5);
-const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale");
+const RETRY_DELAY: Duration = Duration::from_millis(5);
+const ONLY_IF_CACHED_ANY_AGE: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale");
 
 /// The result of a `warm` check: whether the response to a `GET` is stored, and how much space the caches have.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -101,7 +101,8 @@ pub(crate) async fn check(
             Some(preset) => {
                 let answer = mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
                 let head = answer.ok()?.head;
-                (head.status() == StatusCode::OK).then(|| CheckedResponse::of(head.headers()))?
+                (head.status() == StatusCode::OK)
+                    .then(|| CheckedResponse::from_headers(head.headers()))?
             }
             None => visit.find(request).await?,
         };
@@ -114,7 +115,7 @@ pub(crate) async fn check(
     caches.push(CacheRoom { member: None, bytes, kept_bytes });
     let sizes = match &bodies.origins.members {
         Some(members) if request.headers.contains_key(WITH_SIZES) && !request.client.is_member => {
-            let offers = members.offers().await;
+            let offers = members.collect_offers().await;
             let others = offers.into_iter().map(|offer| Some(offer?.room_bytes));
             others.chain([Some(bytes)]).collect::<Option<_>>().unwrap_or_default()
         }
@@ -123,7 +124,7 @@ pub(crate) async fn check(
     CheckReport {
         stored,
         is_kept: visit.is_kept.load(Relaxed),
-        max_object: bodies.max_object(request, Some(0)),
+        max_object: bodies.max_object_bytes(request, Some(0)),
         caches,
         sizes,
         members: 0,
@@ -131,10 +132,10 @@ pub(crate) async fn check(
 }
 
 impl CheckedResponse {
-    fn of(fields: &HeaderMap) -> Self {
+    fn from_headers(fields: &HeaderMap) -> Self {
         Self {
-            len: parsed(fields, &CONTENT_LENGTH),
-            etag: parsed(fields, &ETAG),
+            len: parse_header(fields, &CONTENT_LENGTH),
+            etag: parse_header(fields, &ETAG),
             needs_origin: false,
         }
     }
@@ -161,14 +162,15 @@ impl StoredVisit {
             return found;
         }
         // A `HEAD` would not show that slices are missing.
-        let held = bodies.origins.ask_holders(request, Method::GET, request.forwarded()).await?;
-        Some(CheckedResponse::of(&held.head.headers))
+        let held =
+            bodies.origins.ask_holders(request, Method::GET, request.forwarded_headers()).await?;
+        Some(CheckedResponse::from_headers(&held.head.headers))
     }
 
     async fn find_at_owner(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
         let origins = &self.mirrors.origins;
         let members = origins.members_for(request)?;
-        let member = Some(members.owner_name(request.placement())?);
+        let member = Some(members.owner_name(request.placement_key())?);
         let report = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT)).await?;
         // A member of an earlier version cannot tell, and its own `Cache-Status` has to do.
         let Some(CheckReport { stored, caches, is_kept, .. }) = report else {
@@ -188,8 +190,8 @@ impl StoredVisit {
             // Read before the lookup, because a store that ends in between would be in neither place.
             let mut is_under_way = bodies.in_flight.contains(request.key());
             let is_late = Instant::now() >= self.stores_end;
-            if self.mirrors.is_learning_for_warm(request) && !is_late {
-                sleep(RETRY).await;
+            if self.mirrors.is_prefetching_for_warm(request) && !is_late {
+                sleep(RETRY_DELAY).await;
                 continue;
             }
             let found = cache.look_up_in(&store, request, true).await.response;
@@ -201,10 +203,10 @@ impl StoredVisit {
                 if store.favor_whole(entry).await || self.is_on_members(request, entry).await {
                     // It may hold the list of variants.
                     store.favor(request.key());
-                    let etag = parsed(entry.head.headers(), &ETAG);
+                    let etag = parse_header(entry.head.headers(), &ETAG);
                     let needs_origin = found
                         .as_ref()
-                        .is_some_and(|response| Grant::kept(response, request).is_none());
+                        .is_some_and(|response| Grant::for_kept(response, request).is_none());
                     return Some(CheckedResponse { len: Some(entry.len()), etag, needs_origin });
                 }
             }
@@ -213,7 +215,7 @@ impl StoredVisit {
             }
             drop(found);
             store.hurry();
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -224,9 +226,9 @@ impl StoredVisit {
         let Some(body) = cache.striped_body(entry) else {
             return false;
         };
-        let mut warming = request.derived(Method::GET, request.headers.clone());
+        let mut warming = request.subrequest(Method::GET, request.headers.clone());
         warming.headers.insert(WARMING, HeaderValue::from_static("1"));
-        cache.survey(&warming, &body.head, body.stripes()).await.is_whole()
+        cache.query_held_slices(&warming, &body.head, body.stripe_layout()).await.is_whole()
     }
 }
 
@@ -244,10 +246,10 @@ impl DryRun for StoredVisit {
             });
             let mut fields = request.headers.clone();
             if !request.directives().only_if_cached {
-                fields.insert(CACHE_CONTROL, ANY_STORED);
+                fields.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
             }
             let method = if is_read { request.method.clone() } else { Method::HEAD };
-            let step = Arc::new(request.derived(method, fields));
+            let step = Arc::new(request.subrequest(method, fields));
             self.mirrors.cache.get(&step, Extensions::new).await
         })
     }

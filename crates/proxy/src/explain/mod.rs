@@ -42,7 +42,7 @@ impl<'a> RequestExplainer<'a> {
     pub(crate) async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
         let Some(preset) = request.preset() else {
             if !request.route.settings.cache {
-                return self.uncached(request, Reason::CacheOff);
+                return self.bypass_finding(request, Reason::CacheOff);
             }
             return self.explain_step(request).await;
         };
@@ -56,7 +56,7 @@ impl<'a> RequestExplainer<'a> {
             .bodies
             .origins
             .members_for(request)
-            .and_then(|members| Some((members, members.owner_name(request.placement())?)))
+            .and_then(|members| Some((members, members.owner_name(request.placement_key())?)))
         else {
             return local;
         };
@@ -80,11 +80,13 @@ impl<'a> RequestExplainer<'a> {
         let found =
             self.mirrors.cache.look_up_in(&self.bodies.store.uncounted(), request, true).await;
         let last = self.bodies.refusals.last(request);
-        let mut finding = match LookupDecision::of(request, &found, |_| {}) {
-            LookupDecision::Serve(_, result) => match self.obstacle_in(request, &found) {
-                Some((served, reason)) => self.finding(request, served, Some(reason)),
-                None => self.finding(request, result.served, result.reason),
-            },
+        let mut finding = match LookupDecision::decide(request, &found, |_| {}) {
+            LookupDecision::Serve(_, result) => {
+                match self.predict_miss_or_bypass(request, &found) {
+                    Some((served, reason)) => self.finding(request, served, Some(reason)),
+                    None => self.finding(request, result.served, result.reason),
+                }
+            }
             LookupDecision::Unavailable => RequestFinding {
                 error: Some(crate::error::ProxyError::NotStored.to_string()),
                 ..self.finding(request, Served::Failed, Some(Reason::NotYetStored))
@@ -94,14 +96,14 @@ impl<'a> RequestExplainer<'a> {
                     self.mirrors.cache.grant_in_outage(request, &stale, Failure::Unreachable)
                 }) {
                     Some(_) => self.finding(request, Served::Stale, Some(Reason::OriginError)),
-                    None => self.failing(request, &OriginError::Offline),
+                    None => self.failure_finding(request, &OriginError::Offline),
                 }
             }
-            LookupDecision::Fetch(Some(stale), _) if self.stands_in(request, &stale) => {
+            LookupDecision::Fetch(Some(stale), _) if self.would_serve_stale(request, &stale) => {
                 self.finding(request, Served::Stale, Some(Reason::OriginError))
             }
             LookupDecision::Fetch(stale, why) => {
-                let (served, reason) = foresee(request, stale.as_ref(), why, last.as_ref());
+                let (served, reason) = predict_outcome(request, stale.as_ref(), why, last.as_ref());
                 self.finding(request, served, Some(reason))
             }
         };
@@ -109,7 +111,11 @@ impl<'a> RequestExplainer<'a> {
             .map(|response| stored::facts(&self.bodies.store, request, response, found.now));
         let entry = found.response.as_ref().and_then(CachedResponse::entry);
         if let Some(body) = entry.and_then(|entry| self.mirrors.cache.striped_body(entry)) {
-            let held = self.mirrors.cache.survey(request, &body.head, body.stripes()).await;
+            let held = self
+                .mirrors
+                .cache
+                .query_held_slices(request, &body.head, body.stripe_layout())
+                .await;
             if let Some(slices) = finding.stored.as_mut().and_then(|stored| stored.slices.as_mut())
             {
                 slices.stored = held.count();
@@ -127,7 +133,7 @@ impl<'a> RequestExplainer<'a> {
         finding.was_evicted =
             stored::was_evicted(&self.bodies.store, request, found.response.as_ref());
         // A body without a length has a limit of its own, and is only known to have outgrown that.
-        let of_unknown_len = self.bodies.max_object(request, None);
+        let of_unknown_len = self.bodies.max_object_bytes(request, None);
         if last.as_ref().is_some_and(|last| last.len == Some(of_unknown_len + 1)) {
             finding.max_object = of_unknown_len;
         }
@@ -135,7 +141,7 @@ impl<'a> RequestExplainer<'a> {
     }
 
     /// Whether a mirror would serve `stale` because recent requests to its origin have failed.
-    fn stands_in(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
+    fn would_serve_stale(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
         self.is_in_outage(request)
             && self.mirrors.cache.grant_in_outage(request, stale, Failure::Unreachable).is_some()
     }
@@ -143,12 +149,12 @@ impl<'a> RequestExplainer<'a> {
     fn is_in_outage(&self, request: &ProxyRequest) -> bool {
         let mut servers = Vec::new();
         self.bodies.origins.add_counts_to(&mut servers);
-        request.is_step() && are_all_failing(&request.route.settings, &servers)
+        request.is_mirror_step() && are_all_failing(&request.route.settings, &servers)
     }
 
     /// Predicts a miss if a requested slice of the cached response is missing, or a bypass if only the origin can evaluate the request.
     /// Returns `None` if neither applies.
-    fn obstacle_in(
+    fn predict_miss_or_bypass(
         &self,
         request: &ProxyRequest,
         found: &LookupCandidate,
@@ -162,21 +168,26 @@ impl<'a> RequestExplainer<'a> {
             Answer::Part(range) => vec![range],
             Answer::Parts(ranges) => ranges,
         };
-        let mut counts =
-            ranges.iter().filter_map(|range| stored::slices(&self.bodies.store, entry, range));
+        let mut counts = ranges
+            .iter()
+            .filter_map(|range| stored::count_slices(&self.bodies.store, entry, range));
         counts
             .any(|count| count.stored < count.total)
             .then_some((Served::Miss, Reason::MissingSlice))
     }
 
-    fn uncached(&self, request: &ProxyRequest, reason: Reason) -> RequestFinding {
+    fn bypass_finding(&self, request: &ProxyRequest, reason: Reason) -> RequestFinding {
         if request.route.settings.offline {
-            return self.failing(request, &OriginError::Offline);
+            return self.failure_finding(request, &OriginError::Offline);
         }
         self.finding(request, Served::Bypass, Some(reason))
     }
 
-    fn failing(&self, request: &ProxyRequest, error: &dyn std::error::Error) -> RequestFinding {
+    fn failure_finding(
+        &self,
+        request: &ProxyRequest,
+        error: &dyn std::error::Error,
+    ) -> RequestFinding {
         let finding = self.finding(request, Served::Failed, Some(Reason::OriginError));
         RequestFinding { error: Some(error.to_string()), ..finding }
     }
@@ -196,7 +207,7 @@ impl<'a> RequestExplainer<'a> {
             last: None,
             error: None,
             owner: None,
-            max_object: self.bodies.max_object(request, Some(0)),
+            max_object: self.bodies.max_object_bytes(request, Some(0)),
             was_evicted: false,
             largest_possible: self.bodies.store.largest_possible(),
         }
@@ -204,7 +215,7 @@ impl<'a> RequestExplainer<'a> {
 }
 
 /// Predicts the outcome of a request that goes to the origin, assuming that the origin responds as it did last time.
-fn foresee(
+fn predict_outcome(
     request: &ProxyRequest,
     stale: Option<&CachedResponse>,
     why: Forward,
@@ -230,7 +241,7 @@ fn foresee(
         return (Served::Bypass, Reason::RequestNoStore);
     }
     let Some(head) = stale.map(|stale| &*stale.head) else {
-        return (Served::Miss, Reason::of_forward(why));
+        return (Served::Miss, Reason::from_forward(why));
     };
     let has_validator =
         ["etag", "last-modified"].iter().any(|name| head.headers().contains_key(*name));
@@ -240,10 +251,10 @@ fn foresee(
         Served::Miss
     };
     // The next response replaces these heads by one that may be fresh.
-    if head.times().validated.is_none() || stored::is_of_earlier_settings(request, head) {
-        return (served, Reason::of_forward(why));
+    if head.times().validated.is_none() || stored::has_outdated_lifetime(request, head) {
+        return (served, Reason::from_forward(why));
     }
-    (served, Reason::of_fetched(request, why, head))
+    (served, Reason::for_fetched(request, why, head))
 }
 
 fn varies_by(found: &LookupCandidate) -> Vec<String> {

@@ -29,13 +29,16 @@ pub(super) async fn ask<T: DeserializeOwned>(
     request: &ProxyRequest,
     (kind, limit): (&'static str, Duration),
 ) -> Option<T> {
-    let (owner, way) = members.owner(request.placement(), &request.route.settings)?;
-    let mut question =
-        request.to_member(&request.to_origin(Method::OPTIONS, request.forwarded(), no_body()));
+    let (owner, way) = members.owner(request.placement_key(), &request.route.settings)?;
+    let mut question = request.to_member(&request.to_origin(
+        Method::OPTIONS,
+        request.forwarded_headers(),
+        no_body(),
+    ));
     question.headers_mut().insert(QUESTION.0, HeaderValue::from_static(kind));
     // Connections live on the event loop that opened them, and this is no network thread.
     let client = origins.client_for(request).another();
-    let client = members.mark(&client, owner, question.headers_mut());
+    let client = members.authenticate_to(&client, owner, question.headers_mut());
     let answer = async {
         let response = client.send(&way, question).await.ok_or_log("the owner cannot be asked")?;
         if response.status() == StatusCode::NO_CONTENT {

@@ -6,11 +6,11 @@ use straightway_caching::{LifetimeSource, Stored, Timestamp};
 
 use super::finding::{SliceCount, StoredFacts};
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, LENGTH, MirrorStep, parsed};
+use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, MirrorStep, parse_header};
 use crate::shared::sharing::CachedResponse;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::StoredResponse;
-use crate::upstream::FOREVER;
+use crate::upstream::IMMUTABLE_LIFETIME;
 
 /// Maximum number of slices to look up when counting a body's stored slices. This covers 512 GiB at the usual slice size.
 const MAX_SLICES: usize = 64 * 1024;
@@ -25,7 +25,7 @@ pub(super) fn facts(
     let entry = response.entry();
     let fields = head.headers();
     let freshness = head.freshness();
-    let stated = request.mirrored.as_ref().and_then(|_| parsed(fields, &LENGTH));
+    let stated = request.mirrored.as_ref().and_then(|_| parse_header(fields, &LENGTH_HEADER));
     // A soft purge raises the age, but not that of the head in the cache.
     let unpurged = entry.map_or(freshness, |entry| entry.head.freshness());
     StoredFacts {
@@ -36,11 +36,11 @@ pub(super) fn facts(
         lifetime_source: lifetime_source(request, head).to_owned(),
         is_fresh: freshness.is_fresh(now) && !freshness.must_validate(),
         is_soft_purged: unpurged.is_fresh(now) && !freshness.is_fresh(now),
-        etag: parsed(fields, &ETAG),
-        last_modified: parsed(fields, &LAST_MODIFIED),
-        cache_control: parsed(fields, &CACHE_CONTROL),
-        digest: request.mirrored.as_ref().and_then(|_| parsed(fields, &DIGEST)),
-        slices: entry.and_then(|entry| slices(store, entry, &(0..entry.len()))),
+        etag: parse_header(fields, &ETAG),
+        last_modified: parse_header(fields, &LAST_MODIFIED),
+        cache_control: parse_header(fields, &CACHE_CONTROL),
+        digest: request.mirrored.as_ref().and_then(|_| parse_header(fields, &DIGEST_HEADER)),
+        slices: entry.and_then(|entry| count_slices(store, entry, &(0..entry.len()))),
     }
 }
 
@@ -62,20 +62,20 @@ pub(super) fn was_evicted(
 }
 
 /// Counts the slices that overlap `range`, and how many of them are stored. Returns `None` if the body is not sliced.
-pub(super) fn slices(
+pub(super) fn count_slices(
     store: &ResponseStore,
     entry: &StoredResponse,
     range: &Range<u64>,
 ) -> Option<SliceCount> {
-    let body = entry.sliced()?;
-    let indices = body.indices(range);
+    let body = entry.sliced_body()?;
+    let indices = body.slice_indices(range);
     let total = indices.end.saturating_sub(indices.start);
-    let held = indices.take(MAX_SLICES).filter(|index| store.may_hold(&body.key(*index)));
+    let held = indices.take(MAX_SLICES).filter(|index| store.may_hold(&body.slice_key(*index)));
     Some(SliceCount { stored: held.count() as u64, total })
 }
 
 /// Whether the route's current settings would give the response a different lifetime than it was stored with.
-pub(super) fn is_of_earlier_settings(request: &ProxyRequest, head: &Stored) -> bool {
+pub(super) fn has_outdated_lifetime(request: &ProxyRequest, head: &Stored) -> bool {
     let fields = head.headers().clone();
     let selecting = head.selecting();
     let anew = Stored::restore(request.policy(), head.status(), fields, &selecting, head.times());
@@ -99,7 +99,7 @@ fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
         LifetimeSource::SMaxAge => ("cache-control", "s-maxage"),
         LifetimeSource::MaxAge => ("cache-control", "max-age"),
         LifetimeSource::Expires => ("expires", "Expires"),
-        _ if is_of_earlier_settings(request, head) => return "earlier settings",
+        _ if has_outdated_lifetime(request, head) => return "earlier settings",
         LifetimeSource::Policy => return key,
         LifetimeSource::Heuristic if fields.contains_key(LAST_MODIFIED) => return "Last-Modified",
         LifetimeSource::Heuristic => return "none",
@@ -109,9 +109,9 @@ fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
     let is_chosen = chosen.is_some_and(|chosen| chosen.as_secs() == lifetime.as_secs());
     match settings.mirror {
         _ if settings.response_headers.set.iter().any(is_set) => "response_headers",
-        Some(_) if lifetime == FOREVER => "mirror",
+        Some(_) if lifetime == IMMUTABLE_LIFETIME => "mirror",
         Some(_) if is_chosen => key,
-        None if settings.immutable && lifetime == FOREVER => "immutable",
+        None if settings.immutable && lifetime == IMMUTABLE_LIFETIME => "immutable",
         _ => name,
     }
 }

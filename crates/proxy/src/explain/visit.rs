@@ -16,7 +16,7 @@ use crate::mirror::steps::{DryRun, StepSource};
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, MirrorStep, set};
+use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, set_header};
 
 struct DryVisit {
     mirrors: Arc<MirrorService>,
@@ -49,7 +49,9 @@ pub(super) async fn explain(
             let error = refusal.filter(|_| reason == Some(Reason::Denied));
             RequestFinding { error, ..explainer.finding(request, served, reason) }
         }
-        Err(error) => run.failure.lock().take().unwrap_or(explainer.failing(request, &error)),
+        Err(error) => {
+            run.failure.lock().take().unwrap_or(explainer.failure_finding(request, &error))
+        }
     }
 }
 
@@ -74,7 +76,7 @@ impl DryRun for DryVisit {
             let mut response = self.respond(request, finding)?;
             if is_read && !request.client.is_member {
                 let step =
-                    Arc::new(request.derived(request.method.clone(), request.headers.clone()));
+                    Arc::new(request.subrequest(request.method.clone(), request.headers.clone()));
                 let ProxyResponse { head, body, .. } =
                     self.mirrors.cache.get(&step, Extensions::new).await?;
                 *response.head.headers_mut() = head.into_parts().0.headers;
@@ -87,7 +89,7 @@ impl DryRun for DryVisit {
     fn pass(&self, request: &ProxyRequest) -> Result<ProxyResponse, ProxyError> {
         self.respond(
             request,
-            RequestExplainer::new(&self.mirrors).uncached(request, Reason::PassedOn),
+            RequestExplainer::new(&self.mirrors).bypass_finding(request, Reason::PassedOn),
         )
     }
 }
@@ -110,7 +112,7 @@ impl DryVisit {
             Some(MirrorStep::Name) if finding.stored.is_some() => {
                 self.name.lock().insert(finding).clone()
             }
-            Some(MirrorStep::Body(_)) => behind_name(self.name.lock().clone(), finding),
+            Some(MirrorStep::Body(_)) => merge_name_and_body(self.name.lock().clone(), finding),
             _ => finding,
         };
         head.extensions_mut().insert(finding);
@@ -130,9 +132,9 @@ fn expected_head(finding: &RequestFinding) -> Response<()> {
     *head.headers_mut() = finding.fields.clone();
     // Another member tells only these.
     if let Some(stored) = &finding.stored {
-        for (field, value) in [(ETAG, &stored.etag), (DIGEST, &stored.digest)] {
+        for (field, value) in [(ETAG, &stored.etag), (DIGEST_HEADER, &stored.digest)] {
             if let Some(value) = value {
-                set(head.headers_mut(), field, value.clone());
+                set_header(head.headers_mut(), field, value.clone());
             }
         }
     }
@@ -141,7 +143,7 @@ fn expected_head(finding: &RequestFinding) -> Response<()> {
 
 /// Merges the predictions for a name entry (a bodiless response that points to a shared body) and for that body. The length and slices come
 /// from `body`, and the freshness from `name`.
-fn behind_name(name: Option<RequestFinding>, body: RequestFinding) -> RequestFinding {
+fn merge_name_and_body(name: Option<RequestFinding>, body: RequestFinding) -> RequestFinding {
     let Some(name) = name else { return body };
     let both = body.stored.clone().zip(name.stored.clone());
     let stored = both.map(|(of, name)| StoredFacts { len: of.len, slices: of.slices, ..name });

@@ -18,12 +18,13 @@ use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
 use crate::origin::verdict::{AnswerVerdict, is_withdrawal};
 use crate::request::mirrored::{
-    BodyName, DIGEST, LENGTH, MirrorRequest, MirrorStep, WITNESS, parsed, set,
+    BodyName, DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER,
+    parse_header, set_header,
 };
-use crate::request::{CONDITIONS, ProxyRequest, StepOrigin};
-use crate::upstream::fields::change_response;
+use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
+use crate::upstream::fields::apply_response_headers;
 use crate::upstream::{
-    FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advice_in,
+    FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advisory_headers,
 };
 
 type Answer = Result<Response<OriginBody>, OriginError>;
@@ -55,9 +56,9 @@ impl StepOrigin for MirrorService {
             let sent = Instant::now();
             let mut answer = match Box::pin(ask.run_for_version(method, headers)).await {
                 Ok(response) => Ok(response),
-                Err(IndexReadError::Status(status)) => Ok(bare(status)),
+                Err(IndexReadError::Status(status)) => Ok(status_only_response(status)),
                 Err(IndexReadError::Outage(status, advice)) => {
-                    let mut response = bare(status);
+                    let mut response = status_only_response(status);
                     response.headers_mut().extend(advice);
                     Ok(response)
                 }
@@ -67,16 +68,17 @@ impl StepOrigin for MirrorService {
                 && store.has_keeps()
                 && let Ok(response) = &mut answer
             {
-                Box::pin(self.denials.judge(&self.cache, request, sent, response)).await;
+                Box::pin(self.denials.detect_revocation(&self.cache, request, sent, response))
+                    .await;
             }
             let head = answer.as_ref().map(|response| (response.status(), response.extensions()));
-            if AnswerVerdict::of(request, head) == AnswerVerdict::Refusal {
+            if AnswerVerdict::classify(request, head) == AnswerVerdict::Refusal {
                 let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
                 if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
                     Box::pin(self.forget_other_form(request)).await;
                 }
                 if mirrored.is_personal() {
-                    Box::pin(self.forget_names(request, mirrored)).await;
+                    Box::pin(self.revoke_cached_access(request, mirrored)).await;
                 }
             }
             let mut response = answer?;
@@ -87,12 +89,12 @@ impl StepOrigin for MirrorService {
                 *response.status_mut() = StatusCode::BAD_GATEWAY;
             }
             let changes = &request.route.settings.response_headers;
-            change_response(response.status(), response.headers_mut(), changes);
+            apply_response_headers(response.status(), response.headers_mut(), changes);
             // A backup's error may only say that it lacks the file.
             if response.status().as_u16() < 400
                 || response.extensions().get::<FromBackup>().is_none()
             {
-                self.learn(request, response.status(), response.headers()).await;
+                self.prefetch_metadata(request, response.status(), response.headers()).await;
             }
             Ok(response)
         })
@@ -119,7 +121,7 @@ impl Ask<'_> {
         };
         let may_have_moved = matches!(status.as_u16(), 403 | 404 | 409 | 410 | 416);
         let moved = may_have_moved
-            .then(|| self.request.route.moved(&self.mirrored.located, path.clone()))
+            .then(|| self.request.route.relocate(&self.mirrored.located, path.clone()))
             .flatten();
         let Some(located) = moved.map(Arc::new) else { return current };
         let mirrored = &MirrorRequest { located, ..self.mirrored.clone() };
@@ -139,7 +141,7 @@ impl Ask<'_> {
         let resource = self.mirrored.resource();
         let asked_tag = sent.get(IF_NONE_MATCH).cloned();
         if matches!(step, MirrorStep::Body(name) if asked_tag.as_ref() == Some(&name.etag)) {
-            let mut response = bare(StatusCode::NOT_MODIFIED);
+            let mut response = status_only_response(StatusCode::NOT_MODIFIED);
             *response.headers_mut() = asked_tag.map(|tag| (ETAG, tag)).into_iter().collect();
             return Ok(response);
         }
@@ -149,22 +151,23 @@ impl Ask<'_> {
         let destination = self.destination().await?;
         let followed = self.send(&call, &destination, &method, &sent).await;
         let mut followed = followed.map_err(IndexReadError::Error)?;
-        if let Some(other) = self.second_try(followed.response.status(), destination, &mut sent)
+        if let Some(other) = self.prepare_retry(followed.response.status(), destination, &mut sent)
             && let Ok(second) = Box::pin(self.send(&call, &other, &method, &sent)).await
-            && (StatusClass::of(second.response.status()) == StatusClass::Found
+            && (StatusClass::from_status(second.response.status()) == StatusClass::Found
                 || fields::is_outage(followed.response.status()))
         {
             followed = second;
         }
-        let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);
+        let mut kept =
+            fields::headers_to_store(&self.request.route, self.preset, self.mirrored, &followed);
         let is_file = !matches!(resource.form, Form::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
             self.examine_file(&followed, &mut kept).await?;
         }
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
-            self.fetch_moved(&kept, asked_tag.as_ref()).await?;
+            self.fetch_moved_tag(&kept, asked_tag.as_ref()).await?;
             if asked_tag.is_some() {
-                former::carry(self.mirrors, self.request, self.mirrored, &mut kept).await;
+                former::embed_headers(self.mirrors, self.request, self.mirrored, &mut kept).await;
             }
         }
         let FollowedResponse { mut response, url, .. } = followed;
@@ -174,7 +177,7 @@ impl Ask<'_> {
                 document::receive(self.request, rewrite, asked_tag, url, response)
                     .map_err(IndexReadError::Error)
             }
-            (MirrorStep::Name, _) => Ok(as_name(response)),
+            (MirrorStep::Name, _) => Ok(to_name_entry(response)),
             _ => self.check_empty(&method, response).map_err(IndexReadError::Error),
         }
     }
@@ -192,7 +195,9 @@ impl Ask<'_> {
             // The origin does not know a tag that is made from the digest, and its response is compared with the name anyway.
             MirrorStep::Body(name) => sent.get(IF_RANGE).is_some_and(|tag| tag != name.etag),
         };
-        for name in CONDITIONS.iter().chain([&IF_RANGE]).chain(is_other_version.then_some(&RANGE)) {
+        for name in
+            CONDITIONAL_HEADERS.iter().chain([&IF_RANGE]).chain(is_other_version.then_some(&RANGE))
+        {
             sent.remove(name);
         }
     }
@@ -200,7 +205,7 @@ impl Ask<'_> {
     async fn destination(&self) -> Result<RequestDestination, IndexReadError> {
         let located = &*self.mirrored.located;
         if located.resource.is_located_by_index {
-            let link = self.entry().await?.link.as_ref();
+            let link = self.index_entry().await?.link.as_ref();
             let root = self.request.route.url_of(&located.root).parse().unwrap_or_default();
             let url = link.and_then(|link| resolve_reference(&root, link.as_bytes()));
             return url
@@ -211,7 +216,7 @@ impl Ask<'_> {
             let host = located.place.host.clone().unwrap_or_default();
             return Err(IndexReadError::Error(OriginError::NotLinked(host)));
         }
-        Ok(RequestDestination::of(located))
+        Ok(RequestDestination::for_resource(located))
     }
 
     async fn send(
@@ -230,7 +235,7 @@ impl Ask<'_> {
 
     /// Returns the destination for one retry, if the error `status` may be caused by this request's URL spelling or conditional headers.
     /// Without the retry, the error would affect all clients. May remove the conditional headers from `sent`.
-    fn second_try(
+    fn prepare_retry(
         &self,
         status: StatusCode,
         first: RequestDestination,
@@ -239,7 +244,7 @@ impl Ask<'_> {
         match status.as_u16() {
             403 | 404 | 410 => {
                 let usual = self.request.route.in_usual_spelling(&self.mirrored.located)?;
-                (!fields::is_signed(&usual)).then(|| RequestDestination::of(&usual))
+                (!fields::is_signed(&usual)).then(|| RequestDestination::for_resource(&usual))
             }
             // Some servers fail on a condition, and the stored response would stand in for ever.
             500 | 501 => {
@@ -262,8 +267,8 @@ impl Ask<'_> {
         let lasting =
             digest.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
         let lasting = lasting.filter(|path| *path != located.place.path);
-        if let Some(moved) = lasting.and_then(|path| self.request.route.moved(located, path)) {
-            let followed = call.get(&RequestDestination::of(&moved), sent).await?;
+        if let Some(moved) = lasting.and_then(|path| self.request.route.relocate(located, path)) {
+            let followed = call.get(&RequestDestination::for_resource(&moved), sent).await?;
             if !matches!(followed.response.status().as_u16(), 400..=405 | 410 | 500 | 501) {
                 return Ok(followed);
             }
@@ -271,13 +276,18 @@ impl Ask<'_> {
         call.get(destination, sent).await
     }
 
-    async fn entry(&self) -> Result<&straightway_mirrors::Entry, IndexReadError> {
-        index::entry(self.mirrors, self.request, self.mirrored, self.preset).await
+    async fn index_entry(&self) -> Result<&straightway_mirrors::Entry, IndexReadError> {
+        index::find_entry(self.mirrors, self.request, self.mirrored, self.preset).await
     }
 
     /// Whether the origin's index links to the path that the client has asked for.
     async fn is_linked(&self) -> Result<bool, IndexReadError> {
-        Ok(self.entry().await?.link.as_ref().is_some_and(|link| self.request.is_target_of(link)))
+        Ok(self
+            .index_entry()
+            .await?
+            .link
+            .as_ref()
+            .is_some_and(|link| self.request.is_target_of(link)))
     }
 
     /// Adds a file's digest and `ETag` to the headers to be stored (`kept`). Also prevents a web page, such as a login form, from being
@@ -288,12 +298,13 @@ impl Ask<'_> {
         kept: &mut HeaderMap,
     ) -> Result<(), IndexReadError> {
         let MirrorRequest { located, step, credentials, .. } = self.mirrored;
-        let stated = followed.own_fields().find_map(|fields| self.preset.promised_digest(fields));
+        let stated =
+            followed.first_server_headers().find_map(|fields| self.preset.promised_digest(fields));
         let relayed = fields::relayed_digest(self.preset, followed);
         // The digest of an object of Git LFS only repeats the one that the client has named.
         let is_repeated = self.request.route.lfs_object(&located.place.path).is_some();
         let is_page = (is_repeated || stated.is_none() && relayed.is_none())
-            && fields::is_page(located, followed);
+            && fields::is_unexpected_web_page(located, followed);
         match step {
             // Without a tag, the client gets a response of its own.
             MirrorStep::Name if is_page => drop(kept.remove(ETAG)),
@@ -302,13 +313,14 @@ impl Ask<'_> {
                 if located.resource.form == Form::File
                     && credentials.is_none()
                     && !self.request.directives().no_cache => {}
-            _ => self.identify(followed, (stated, relayed), kept).await?,
+            _ => self.add_expected_digest(followed, (stated, relayed), kept).await?,
         }
         // A file may have a wrong type. Its digest tells it from a page before it is stored.
-        if let Some(digest) = parsed::<Digest>(kept, &DIGEST).filter(|_| is_page) {
-            set(kept, DIGEST, digest.binding().to_string());
+        if let Some(digest) = parse_header::<Digest>(kept, &DIGEST_HEADER).filter(|_| is_page) {
+            set_header(kept, DIGEST_HEADER, digest.binding().to_string());
         }
-        let is_verified = kept.contains_key(DIGEST) && followed.response.status() == StatusCode::OK;
+        let is_verified =
+            kept.contains_key(DIGEST_HEADER) && followed.response.status() == StatusCode::OK;
         if is_page && !is_verified {
             fields::forbid_storing(kept);
         }
@@ -319,7 +331,7 @@ impl Ask<'_> {
     ///
     /// `stated` is the digest from the origin itself. `relayed` is the digest from a redirect target, which does not grant access to an
     /// already stored body. Fails with 409 if the origin sent a different version than the requested body.
-    async fn identify(
+    async fn add_expected_digest(
         &self,
         followed: &FollowedResponse,
         (stated, relayed): (Option<Digest>, Option<Digest>),
@@ -338,8 +350,8 @@ impl Ask<'_> {
                 (None, _) => kept.get(ETAG) != Some(&name.etag),
             };
             kept.insert(ETAG, name.etag.clone());
-            kept.insert(WITNESS, fields::witness(message));
-            name.describe(kept);
+            kept.insert(WITNESS_HEADER, fields::witness(message));
+            name.write_headers(kept);
             return if is_other {
                 Err(IndexReadError::Status(StatusCode::CONFLICT))
             } else {
@@ -348,11 +360,11 @@ impl Ask<'_> {
         }
         let digest = match promised {
             Some(digest) => Some(digest),
-            None => match self.entry().await {
+            None => match self.index_entry().await {
                 Ok(entry) => entry.digest.clone(),
                 // The client may not read the index, so it is promised nothing.
                 Err(IndexReadError::Status(status))
-                    if StatusClass::of(status) == StatusClass::Denied =>
+                    if StatusClass::from_status(status) == StatusClass::Denied =>
                 {
                     None
                 }
@@ -373,23 +385,23 @@ impl Ask<'_> {
                 if in_path.is_some() && !message.contains_key(ETAG) {
                     return Ok(());
                 }
-                kept.insert(WITNESS, fields::witness(message));
+                kept.insert(WITNESS_HEADER, fields::witness(message));
             }
-            set(kept, ETAG, format!("\"{}\"", digest.hex()));
+            set_header(kept, ETAG, format!("\"{}\"", digest.hex()));
         }
-        set(kept, DIGEST, digest.to_string());
+        set_header(kept, DIGEST_HEADER, digest.to_string());
         Ok(())
     }
 
     /// If an image tag has moved, fetches the new manifest before the cached tag is updated. A rate-limiting registry may answer `HEAD` but
     /// refuse `GET`, and the previous version is then better than none.
-    async fn fetch_moved(
+    async fn fetch_moved_tag(
         &self,
         kept: &HeaderMap,
         former: Option<&HeaderValue>,
     ) -> Result<(), IndexReadError> {
         let path = self.mirrored.path();
-        let moved = BodyName::of(kept).filter(|name| {
+        let moved = BodyName::from_headers(kept).filter(|name| {
             former.is_some_and(|former| former != name.etag)
                 && name
                     .digest
@@ -399,11 +411,17 @@ impl Ask<'_> {
         let Some(name) = moved else { return Ok(()) };
         let body = MirrorRequest { step: MirrorStep::Body(name), ..self.mirrored.clone() };
         let at = self.request.original.path_and_query.clone();
-        let request =
-            keys::request(self.mirrors, self.request, at, body, Method::GET, HeaderMap::new());
+        let request = keys::build_request(
+            self.mirrors,
+            self.request,
+            at,
+            body,
+            Method::GET,
+            HeaderMap::new(),
+        );
         let head = self.mirrors.cache.get(&Arc::new(request), Extensions::new).await?.head;
         if fields::is_outage(head.status()) {
-            return Err(IndexReadError::Outage(head.status(), advice_in(head.headers())));
+            return Err(IndexReadError::Outage(head.status(), advisory_headers(head.headers())));
         }
         Ok(())
     }
@@ -421,20 +439,20 @@ impl Ask<'_> {
 }
 
 /// Converts the origin's response head into a name entry (a bodiless response that points to a shared body). The file's length moves to the
-/// `LENGTH` header.
-fn as_name(mut response: Response<OriginBody>) -> Response<OriginBody> {
+/// `LENGTH_HEADER` header.
+fn to_name_entry(mut response: Response<OriginBody>) -> Response<OriginBody> {
     let is_found = response.status() == StatusCode::OK;
     let fields = response.headers_mut();
     let len = fields.insert(CONTENT_LENGTH, 0.into());
     if is_found {
-        fields.extend(len.map(|len| (LENGTH, len)));
+        fields.extend(len.map(|len| (LENGTH_HEADER, len)));
         fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     }
     response.map(|_| OriginBody::empty())
 }
 
 /// A response with nothing but a status, which is not stored.
-fn bare(status: StatusCode) -> Response<OriginBody> {
+fn status_only_response(status: StatusCode) -> Response<OriginBody> {
     let mut response = Response::new(OriginBody::empty());
     *response.status_mut() = status;
     fields::forbid_storing(response.headers_mut());

@@ -14,19 +14,19 @@ use super::service::MirrorService;
 use crate::cache::response::CACHE_NAME;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
-use crate::route::{CENTRE_PROBE, Centre, MIRROR_URL, Route};
+use crate::route::{CENTRE_PROBE_PATH, Centre, MIRROR_URL_HEADER, Route};
 use crate::upstream::{
-    AskedUrl, OWN_AGENT, OriginBody, OriginClient, OriginError, RequestBody, no_body,
+    AskedUrl, NODE_USER_AGENT, OriginBody, OriginClient, OriginError, RequestBody, no_body,
 };
 
 /// How long a probe may delay a request. Some clients give up after ten seconds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 /// If a probe takes this long and does not identify the origin as a Straightway mirror, later probes run in the background.
-const SLOW_PROBE: Duration = Duration::from_secs(1);
+const SLOW_PROBE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Sends `request` to the origin, and detects whether the origin is another Straightway mirror. If so, records that mirror's public address
 /// before returning, so that links in the response can be mapped.
-pub(super) async fn send_and_learn(
+pub(super) async fn send_and_detect_centre(
     mirrors: &MirrorService,
     client: &OriginClient,
     route: &Route,
@@ -65,14 +65,14 @@ pub(super) async fn is_origin_centre(
         let client = mirrors.origins.client_for(request);
         let began = Instant::now();
         let is_centre = Box::pin(probe(mirrors, client, route, credentials, false)).await;
-        if !is_centre && began.elapsed() >= SLOW_PROBE {
-            route.note_probe_attempt();
+        if !is_centre && began.elapsed() >= SLOW_PROBE_THRESHOLD {
+            route.try_begin_probe();
         }
         return is_centre;
     }
-    if route.note_probe_attempt() {
+    if route.try_begin_probe() {
         let service = mirrors.clone();
-        let request = request.derived(Method::HEAD, HeaderMap::new());
+        let request = request.subrequest(Method::HEAD, HeaderMap::new());
         let credentials = credentials.cloned();
         mirrors.bodies.background.spawn(async move {
             let client = service.origins.client_for(&request);
@@ -93,20 +93,21 @@ async fn probe(
     credentials: Option<&HeaderValue>,
     is_serving: bool,
 ) -> bool {
-    let Some(mut head) = ask(client, route, None).await else { return false };
+    let Some(mut head) = send_probe(client, route, None).await else { return false };
     if wants_node_token(head.headers()) {
         let is_admitted = |head: &Response<()>| {
             !matches!(head.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
         };
         // A missing or wrong token must not send a request past the centre.
-        let Some(admitted) = ask(client, route, credentials).await.filter(is_admitted) else {
+        let Some(admitted) = send_probe(client, route, credentials).await.filter(is_admitted)
+        else {
             return true;
         };
         head = admitted;
     }
     if !is_outage(head.status()) {
         let file = &mirrors.store.centres;
-        let centre = centre_in(&head);
+        let centre = parse_centre(&head);
         if let Some(Centre { origin, public }) = &centre {
             file.set(origin.to_string(), Some(public.to_string())).await;
         } else if is_serving
@@ -121,16 +122,16 @@ async fn probe(
 }
 
 /// Sends the `HEAD` request that tests whether the origin is a Straightway mirror. Returns `None` on failure or timeout.
-async fn ask(
+async fn send_probe(
     client: &OriginClient,
     route: &Route,
     credentials: Option<&HeaderValue>,
 ) -> Option<Response<()>> {
-    let target = route.target_below(CENTRE_PROBE)?;
+    let target = route.target_below(CENTRE_PROBE_PATH)?;
     let mut request = Request::new(no_body());
     *request.method_mut() = Method::HEAD;
     *request.uri_mut() = target.path_and_query.into();
-    request.headers_mut().extend([(HOST, target.host), (USER_AGENT, OWN_AGENT)]);
+    request.headers_mut().extend([(HOST, target.host), (USER_AGENT, NODE_USER_AGENT)]);
     request.headers_mut().extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
     let answer = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request))
         .await
@@ -138,10 +139,10 @@ async fn ask(
     Some(answer.ok_or_log("the origin cannot be asked whether it is a mirror")?.map(drop))
 }
 
-fn centre_in(head: &Response<()>) -> Option<Centre> {
-    let public: Uri = head.headers().get(MIRROR_URL)?.to_str().ok()?.parse().ok()?;
+fn parse_centre(head: &Response<()>) -> Option<Centre> {
+    let public: Uri = head.headers().get(MIRROR_URL_HEADER)?.to_str().ok()?.parse().ok()?;
     let AskedUrl(asked) = head.extensions().get::<AskedUrl>()?;
-    let origin: Uri = asked.to_string().strip_suffix(CENTRE_PROBE)?.parse().ok()?;
+    let origin: Uri = asked.to_string().strip_suffix(CENTRE_PROBE_PATH)?.parse().ok()?;
     let is_folder = public.scheme().is_some() && public.path().ends_with('/');
     is_folder.then_some(Centre { origin, public })
 }

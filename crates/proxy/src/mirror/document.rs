@@ -17,7 +17,7 @@ use crate::route::Route;
 use crate::upstream::{OriginBody, OriginError};
 
 /// The bytes to percent-encode when the origin's `ETag` is embedded in the node's own `ETag`.
-const IN_TAG: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b',').add(b'\\');
+const ETAG_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b',').add(b'\\');
 
 /// Prepares the origin request headers for a metadata document: accepts gzip, removes ranges, and restores the origin's `ETag` in
 /// `If-None-Match`.
@@ -26,7 +26,8 @@ pub(super) fn prepare(fields: &mut HeaderMap) {
     // A transfer that resumes counts the bytes after the filter, which the origin does not know.
     fields.remove(RANGE);
     fields.remove(IF_RANGE);
-    if let Some(tag) = fields.remove(IF_NONE_MATCH).and_then(|client_tag| origins_tag(&client_tag))
+    if let Some(tag) =
+        fields.remove(IF_NONE_MATCH).and_then(|client_tag| unwrap_origin_etag(&client_tag))
     {
         fields.insert(IF_NONE_MATCH, tag);
     }
@@ -44,7 +45,7 @@ pub(super) fn receive(
     let (mut head, body) = response.into_parts();
     let fields = &mut head.headers;
     fields.remove(ACCEPT_RANGES);
-    let tag = fields.remove(ETAG).and_then(|tag| own_tag(&tag));
+    let tag = fields.remove(ETAG).and_then(|tag| wrap_origin_etag(&tag));
     // Some servers mark the tag of a compressed body as weak, but not the same tag in a 304.
     let tag = if head.status == StatusCode::NOT_MODIFIED { asked_tag } else { tag };
     fields.extend(tag.map(|tag| (ETAG, tag)));
@@ -83,7 +84,7 @@ pub(super) fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> Li
 }
 
 /// Wraps `body` in a stream that applies `rewriter` to each chunk.
-pub(super) fn rewriting(body: Delivery, rewriter: Rewriter) -> Delivery {
+pub(super) fn rewrite_body(body: Delivery, rewriter: Rewriter) -> Delivery {
     let state = Some((body, rewriter));
     let chunks = stream::try_unfold(state, |state| async move {
         let Some((mut body, mut rewriter)) = state else { return Ok(None) };
@@ -99,15 +100,15 @@ pub(super) fn rewriting(body: Delivery, rewriter: Rewriter) -> Delivery {
         rewriter.finish(&mut out);
         Ok((!out.is_empty()).then(|| (out.into(), None)))
     });
-    Delivery::of_stream(chunks, None)
+    Delivery::from_stream(chunks, None)
 }
 
 /// The `ETag` for a body that the node has changed. It is weak, and contains the origin's `ETag`.
-fn own_tag(of_origin: &HeaderValue) -> Option<HeaderValue> {
-    format!("W/\"{}\"", percent_encode(of_origin.as_bytes(), IN_TAG)).try_into().ok()
+fn wrap_origin_etag(of_origin: &HeaderValue) -> Option<HeaderValue> {
+    format!("W/\"{}\"", percent_encode(of_origin.as_bytes(), ETAG_ENCODE_SET)).try_into().ok()
 }
 
-fn origins_tag(client_tag: &HeaderValue) -> Option<HeaderValue> {
+fn unwrap_origin_etag(client_tag: &HeaderValue) -> Option<HeaderValue> {
     let encoded = client_tag.as_bytes().strip_prefix(b"W/\"")?.strip_suffix(b"\"")?;
     HeaderValue::from_bytes(&percent_decode(encoded).collect::<Vec<_>>()).ok()
 }

@@ -15,7 +15,7 @@ use crate::reason::served::Served;
 /// delay them.
 const SHORT_BYTES: usize = 64 << 10;
 /// Concurrency limit for reading long documents. It applies separately to reads from the hub and from the cache.
-const MAX_LONG: usize = 4;
+const MAX_CONCURRENT_LONG_READS: usize = 4;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a document of a hub was not read.
@@ -44,7 +44,10 @@ pub(super) struct DocumentReader {
 
 impl DocumentReader {
     pub(super) fn new() -> Self {
-        Self { from_hub: Semaphore::new(MAX_LONG), from_cache: Semaphore::new(MAX_LONG) }
+        Self {
+            from_hub: Semaphore::new(MAX_CONCURRENT_LONG_READS),
+            from_cache: Semaphore::new(MAX_CONCURRENT_LONG_READS),
+        }
     }
 
     /// Reads a document into memory. The concurrency permit is released on return, so to keep memory bounded the caller must drop the bytes
@@ -85,7 +88,7 @@ mod tests {
         let reader = DocumentReader::new();
         let body = |len: usize| stream::iter([Ok(Bytes::from(vec![0; len]))]);
         let mut stalled = Vec::new();
-        for _ in 0..MAX_LONG {
+        for _ in 0..MAX_CONCURRENT_LONG_READS {
             let mut reading = Box::pin(reader.read(
                 Served::Miss,
                 None,

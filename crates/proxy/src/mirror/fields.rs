@@ -9,14 +9,14 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
 use straightway_mirrors::{Class, Digest, Form, Preset, Resource};
 
-use super::keys::only;
+use super::keys::select_headers;
 use crate::request::looks_signed;
-use crate::request::mirrored::{MirrorRequest, MirrorStep, parsed, set};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header, set_header};
 use crate::route::{LocatedResource, Route};
-use crate::upstream::{FOREVER, FollowedResponse, StatusClass, advice_in};
+use crate::upstream::{FollowedResponse, IMMUTABLE_LIFETIME, StatusClass, advisory_headers};
 
 /// The headers stored from the final response of a redirect chain. Other headers describe a server or a session, not the content.
-pub(super) const OF_CONTENT: [&str; 8] = [
+pub(super) const CONTENT_HEADERS: [&str; 8] = [
     "accept-ranges",
     "content-disposition",
     "content-encoding",
@@ -27,23 +27,23 @@ pub(super) const OF_CONTENT: [&str; 8] = [
     "last-modified",
 ];
 /// The headers stored only from the origin's own responses, not from redirect targets. The preset may list more.
-const OF_ORIGIN: [&str; 2] = ["link", "www-authenticate"];
-const TAGS: [&str; 3] = ["cache-tag", "surrogate-key", "xkey"];
+const ORIGIN_ONLY_HEADERS: [&str; 2] = ["link", "www-authenticate"];
+const TAG_HEADERS: [&str; 3] = ["cache-tag", "surrogate-key", "xkey"];
 /// The headers stored with a body that several URLs or users share. They reveal nothing about the request that fetched the body.
-const OF_SHARED_BODY: [&str; 5] =
+const SHARED_BODY_HEADERS: [&str; 5] =
     ["accept-ranges", "content-encoding", "content-length", "content-range", "etag"];
 
 /// File extensions of archive formats, which are never text.
-const ARCHIVES: [&str; 16] = [
+const ARCHIVE_EXTENSIONS: [&str; 16] = [
     "aar", "bz2", "conda", "crate", "deb", "egg", "gz", "jar", "tar", "tgz", "udeb", "war", "whl",
     "xz", "zip", "zst",
 ];
 
 /// A response with less remaining freshness than this may be stale on arrival, so it gets an explicit `stale-if-error` to remain storable.
-const SHORT: Duration = Duration::from_secs(30);
+const SHORT_FRESHNESS: Duration = Duration::from_secs(30);
 
 /// Selects the response headers to store, and sets `Cache-Control` to the lifetime for this kind of resource.
-pub(super) fn kept(
+pub(super) fn headers_to_store(
     route: &Route,
     preset: &dyn Preset,
     mirrored: &MirrorRequest,
@@ -52,28 +52,32 @@ pub(super) fn kept(
     let status = followed.response.status();
     let last = followed.response.headers();
     let is_shared = matches!(mirrored.step, MirrorStep::Body(_)) && status.as_u16() < 400;
-    let mut fields = only(last, if is_shared { &OF_SHARED_BODY } else { &OF_CONTENT });
+    let mut fields =
+        select_headers(last, if is_shared { &SHARED_BODY_HEADERS } else { &CONTENT_HEADERS });
     if is_multipart(status, last) {
-        fields.extend(only(last, &["content-type"]));
+        fields.extend(select_headers(last, &["content-type"]));
     }
-    for message in followed.own_fields().chain(followed.other_fields()) {
-        fields.extend(advice_in(message));
+    for message in followed.first_server_headers().chain(followed.other_server_headers()) {
+        fields.extend(advisory_headers(message));
     }
     if is_shared {
         fields.remove(WARNING);
         // So that a purge by tag removes it with its name.
-        for message in followed.own_fields() {
-            fields.extend(only(message, &TAGS));
+        for message in followed.first_server_headers() {
+            fields.extend(select_headers(message, &TAG_HEADERS));
         }
     } else {
-        let messages: Vec<_> = followed.own_fields().collect();
+        let messages: Vec<_> = followed.first_server_headers().collect();
         let of_preset = preset.about().kept_headers;
         // The first message has the last word.
-        for message in followed.other_fields().collect::<Vec<_>>().into_iter().rev() {
-            fields.extend(only(message, of_preset));
+        for message in followed.other_server_headers().collect::<Vec<_>>().into_iter().rev() {
+            fields.extend(select_headers(message, of_preset));
         }
         for message in messages.into_iter().rev() {
-            fields.extend(only(message, &[&OF_ORIGIN[..], &TAGS, of_preset].concat()));
+            fields.extend(select_headers(
+                message,
+                &[&ORIGIN_ONLY_HEADERS[..], &TAG_HEADERS, of_preset].concat(),
+            ));
         }
         map_links(&mut fields, |link| {
             route.path_for(&resolve_reference(&followed.url, link.as_bytes())?)
@@ -103,20 +107,20 @@ pub(super) fn set_lifetime(
     status: StatusCode,
     lifetime: Option<Duration>,
 ) {
-    let age = Duration::from_secs(parsed(fields, &AGE).unwrap_or_default());
+    let age = Duration::from_secs(parse_header(fields, &AGE).unwrap_or_default());
     let directives = match lifetime {
-        Some(FOREVER) => format!("max-age={}, immutable", FOREVER.as_secs()),
+        Some(IMMUTABLE_LIFETIME) => format!("max-age={}, immutable", IMMUTABLE_LIFETIME.as_secs()),
         Some(_) if status == StatusCode::FORBIDDEN => {
             format!("max-age=0, stale-while-revalidate=0, stale-if-error={}", stale_seconds(policy))
         }
         // Without a validator, it would be stale on arrival and count as useless, although it serves in an outage.
-        Some(lifetime) if lifetime.saturating_sub(age) < SHORT => {
+        Some(lifetime) if lifetime.saturating_sub(age) < SHORT_FRESHNESS => {
             format!("max-age={}, stale-if-error={}", lifetime.as_secs(), stale_seconds(policy))
         }
         Some(lifetime) => format!("max-age={}", lifetime.as_secs()),
         None => return forbid_storing(fields),
     };
-    set(fields, CACHE_CONTROL, directives);
+    set_header(fields, CACHE_CONTROL, directives);
 }
 
 /// The lifetime of a service's response, and the `Age` in seconds that counts against it. `None` if the response must
@@ -135,14 +139,14 @@ fn lifetime(
     let is_linked =
         mirrored.located.listing.as_ref().is_some_and(|listing| listing.link_id.is_some());
     let stated = || {
-        let first = followed.own_fields().next()?;
+        let first = followed.first_server_headers().next()?;
         let directives = ResponseDirectives::of(first, &[]);
         let stated =
             directives.s_maxage.or(directives.max_age).filter(|lifetime| !lifetime.is_zero())?;
-        Some((stated, parsed(first, &AGE)))
+        Some((stated, parse_header(first, &AGE)))
     };
     let chosen = match (status.as_u16(), resource.class) {
-        (200 | 206 | 304, _) if is_body => Some(FOREVER),
+        (200 | 206 | 304, _) if is_body => Some(IMMUTABLE_LIFETIME),
         // So that lost access ends.
         (200 | 206 | 304, _) if mirrored.is_personal() => policy.default_lifetime,
         // Likewise, because a signature expires. For a link of an index, the index is asked instead.
@@ -150,7 +154,7 @@ fn lifetime(
             policy.default_lifetime
         }
         (200 | 206 | 304, Class::Immutable) if may_be_page => policy.default_lifetime,
-        (200 | 206 | 304, Class::Immutable) => Some(FOREVER),
+        (200 | 206 | 304, Class::Immutable) => Some(IMMUTABLE_LIFETIME),
         (200 | 206 | 304, Class::Revalidate) => match stated() {
             None => policy.default_lifetime,
             stated => return stated,
@@ -177,12 +181,15 @@ pub(super) fn relayed_digest(preset: &dyn Preset, followed: &FollowedResponse) -
     let of_preset = preset.about().kept_headers;
     let is_of_service =
         |message: &&HeaderMap| of_preset.iter().any(|name| message.contains_key(*name));
-    preset.promised_digest(followed.other_fields().find(is_of_service)?)
+    preset.promised_digest(followed.other_server_headers().find(is_of_service)?)
 }
 
 /// Whether the response looks like a web page instead of the requested file. A login gateway in front of the service may send such a page
 /// for any path.
-pub(super) fn is_page(located: &LocatedResource, followed: &FollowedResponse) -> bool {
+pub(super) fn is_unexpected_web_page(
+    located: &LocatedResource,
+    followed: &FollowedResponse,
+) -> bool {
     let fields = followed.response.headers();
     let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|value| value.split(';').next()).unwrap_or_default();
@@ -199,20 +206,21 @@ pub(super) fn is_page(located: &LocatedResource, followed: &FollowedResponse) ->
         _ => return false,
     }
     // Some servers call every unknown file text, so one sign is not enough.
-    let wanted = ending(&located.place.path);
+    let wanted = file_extension(&located.place.path);
     let is_archive = located.resource.form == Form::Blob
-        || wanted.is_some_and(|wanted| ARCHIVES.contains(&wanted));
-    let is_diverted = !followed.redirects.is_empty() && ending(followed.url.path()) != wanted;
+        || wanted.is_some_and(|wanted| ARCHIVE_EXTENSIONS.contains(&wanted));
+    let is_diverted =
+        !followed.redirects.is_empty() && file_extension(followed.url.path()) != wanted;
     let is_generated = !fields.contains_key(LAST_MODIFIED);
     [is_archive, is_diverted, is_generated].into_iter().filter(|sign| *sign).count() >= 2
 }
 
-fn ending(path: &str) -> Option<&str> {
+fn file_extension(path: &str) -> Option<&str> {
     Some(path.rsplit('/').next()?.rsplit_once('.')?.1)
 }
 
-/// Returns a fingerprint of a response for the [`WITNESS`](crate::request::mirrored::WITNESS) header: its `ETag`, or else the full body
-/// length, or else `none`.
+/// Returns a fingerprint of a response for the [`WITNESS_HEADER`](crate::request::mirrored::WITNESS_HEADER) header: its `ETag`, or else the
+/// full body length, or else `none`.
 pub(super) fn witness(message: &HeaderMap) -> HeaderValue {
     let of_range = || message.get(CONTENT_RANGE)?.to_str().ok()?.rsplit('/').next()?.parse().ok();
     (message.get(ETAG).cloned())
@@ -228,7 +236,7 @@ pub(super) fn is_multipart(status: StatusCode, fields: &HeaderMap) -> bool {
 
 /// Whether a status says that the service fails or throttles.
 pub(super) fn is_outage(status: StatusCode) -> bool {
-    StatusClass::of(status) == StatusClass::Outage
+    StatusClass::from_status(status) == StatusClass::Outage
 }
 
 /// Rewrites each URL in the `Link` headers with `map`. A URL stays unchanged if `map` returns `None`.

@@ -18,7 +18,7 @@ use crate::error::ProxyError;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, parsed};
+use crate::request::mirrored::{MirrorStep, parse_header};
 
 impl MirrorService {
     /// Reads a model hub's metadata document, such as a file list, into memory through the cache. Implements
@@ -34,7 +34,7 @@ impl MirrorService {
                 CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
             return Ok((response_with(files), hit));
         }
-        let mut request = client.derived(client.method.clone(), client.headers.clone());
+        let mut request = client.subrequest(client.method.clone(), client.headers.clone());
         // This thread reads the bytes, and must not touch the mapping.
         request.client.takes_mapped = false;
         let ProxyResponse { head, body, result } =
@@ -45,7 +45,7 @@ impl MirrorService {
             ProxyBody::Bytes(bytes) => bytes,
             body => match body.into_delivery() {
                 Some(body) => {
-                    let stated_len = parsed(head.headers(), &CONTENT_LENGTH);
+                    let stated_len = parse_header(head.headers(), &CONTENT_LENGTH);
                     self.documents.read(result.served, stated_len, body).await?
                 }
                 None => Bytes::new(),
@@ -53,8 +53,9 @@ impl MirrorService {
         };
         let is_made = result.reason == Some(Reason::OwnAnswer)
             || head.extensions().get::<FromList>().is_some();
-        let files =
-            list_key.filter(|_| is_made).and_then(|key| self.recorded_lists.note(key, &bytes));
+        let files = list_key
+            .filter(|_| is_made)
+            .and_then(|key| self.recorded_lists.parse_and_insert(key, &bytes));
         Ok((files.map_or_else(|| head.map(|()| bytes), response_with), result))
     }
 
@@ -71,8 +72,8 @@ impl MirrorService {
         let path = reader.locate(target.strip_prefix(&client.route.settings.path)?)?;
         let asked = HubRequest::of(client.preset()?, &path.located.place)?;
         let HubQuestion::Tree { .. } = asked.question else { return None };
-        let records = RecordReader::of_model(reader, &asked.repository).await?;
-        let state = (records.state(), client.route.name(), target);
+        let records = RecordReader::load_for_model(reader, &asked.repository).await?;
+        let state = (records.result_cache_key(), client.route.name(), target);
         records.has_version(asked.commit()?).then(|| self.recorded_lists.key(state))
     }
 
@@ -86,7 +87,7 @@ impl MirrorService {
         let below = target.as_str().strip_prefix(&client.route.settings.path);
         let Some(path) = below.and_then(|below| reader.locate(below)) else { return false };
         client.route.refusal(target, false).is_none()
-            && reader.known(&path, MirrorStep::Name).await.is_some()
+            && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
     }
 }
 

@@ -9,20 +9,22 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use straightway_caching::CACHE_STATUS;
 use straightway_mirrors::Digest;
 
-use super::fields::OF_CONTENT;
-use super::keys::{self, only};
+use super::fields::CONTENT_HEADERS;
+use super::keys::{self, select_headers};
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, DIGEST, FORMER, LENGTH, MirrorRequest, MirrorStep, parsed,
+    BodyName, DIGEST_HEADER, FORMER_VERSION_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep,
+    parse_header,
 };
 
 /// The headers that describe a cached response itself, rather than the file version that it points to.
-const OF_RESPONSE: [HeaderName; 5] = [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER];
+const PER_RESPONSE_HEADERS: [HeaderName; 5] =
+    [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER_VERSION_HEADER];
 
 /// Embeds the previous file version's headers in `new`, as a fallback for outages. Does nothing if the new version's body is already
 /// stored.
-pub(super) async fn carry(
+pub(super) async fn embed_headers(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
     mirrored: &MirrorRequest,
@@ -39,29 +41,33 @@ pub(super) async fn carry(
         let fields = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
         let at = request.original.path_and_query.clone();
         let fields = fields.into_iter().collect();
-        let request = Arc::new(keys::request(mirrors, request, at, body, Method::HEAD, fields));
+        let request =
+            Arc::new(keys::build_request(mirrors, request, at, body, Method::HEAD, fields));
         let answer = mirrors.cache.get(&request, Extensions::new).await;
         answer.is_ok_and(|body| body.head.status() == StatusCode::OK)
     };
     // Without a name, the answer may be a login page, which ends the access.
-    let Some((name, old_name)) = BodyName::of(new).zip(BodyName::of(old)) else { return };
-    if !has_moved && !old.contains_key(FORMER) || has_body(name).await {
+    let Some((name, old_name)) = BodyName::from_headers(new).zip(BodyName::from_headers(old))
+    else {
+        return;
+    };
+    if !has_moved && !old.contains_key(FORMER_VERSION_HEADER) || has_body(name).await {
         return;
     }
     if !has_moved || !has_body(old_name).await {
-        return new.extend(only(old, &[FORMER.as_str()]));
+        return new.extend(select_headers(old, &[FORMER_VERSION_HEADER.as_str()]));
     }
-    for (field, value) in old.iter().filter(|(field, _)| !OF_RESPONSE.contains(field)) {
+    for (field, value) in old.iter().filter(|(field, _)| !PER_RESPONSE_HEADERS.contains(field)) {
         let line = [field.as_str().as_bytes(), value.as_bytes()].join(&b':');
         if let Ok(line) = HeaderValue::from_bytes(&line) {
-            new.append(FORMER, line);
+            new.append(FORMER_VERSION_HEADER, line);
         }
     }
 }
 
 /// Rebuilds a file's response headers from the cache, which saves following the hub's `redirect` to its storage server. Returns `None`
 /// unless the redirect states the cached digest and length.
-pub(super) async fn confirmed(
+pub(super) async fn headers_matching_redirect(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     redirect: &HeaderMap,
@@ -70,24 +76,24 @@ pub(super) async fn confirmed(
     let store = mirrors.store.uncounted();
     let stored = mirrors.cache.look_up_in(&store, request, false).await.response?;
     let old = stored.head.headers();
-    parsed::<Digest>(old, &DIGEST).filter(|named| *named == stated)?;
-    let len = old.get(LENGTH).filter(|len| redirect.get("x-linked-size") == Some(len))?;
+    parse_header::<Digest>(old, &DIGEST_HEADER).filter(|named| *named == stated)?;
+    let len = old.get(LENGTH_HEADER).filter(|len| redirect.get("x-linked-size") == Some(len))?;
     let mut fields = redirect.clone();
-    for name in OF_CONTENT.into_iter().chain(["location"]) {
+    for name in CONTENT_HEADERS.into_iter().chain(["location"]) {
         fields.remove(name);
     }
-    fields.extend(only(old, &OF_CONTENT));
+    fields.extend(select_headers(old, &CONTENT_HEADERS));
     fields.insert(CONTENT_LENGTH, len.clone());
     Some(fields)
 }
 
-/// Extracts the previous file version's headers, which [`carry`] has embedded in `fields`. Returns `None` if there are none.
-pub(super) fn restored(fields: &HeaderMap) -> Option<HeaderMap> {
-    fields.get(FORMER)?;
-    let retained = fields.iter().filter(|(field, _)| OF_RESPONSE.contains(field));
+/// Extracts the previous file version's headers, which [`embed_headers`] has embedded in `fields`. Returns `None` if there are none.
+pub(super) fn extract_headers(fields: &HeaderMap) -> Option<HeaderMap> {
+    fields.get(FORMER_VERSION_HEADER)?;
+    let retained = fields.iter().filter(|(field, _)| PER_RESPONSE_HEADERS.contains(field));
     let mut former: HeaderMap =
         retained.map(|(field, value)| (field.clone(), value.clone())).collect();
-    for line in fields.get_all(FORMER) {
+    for line in fields.get_all(FORMER_VERSION_HEADER) {
         let mut parts = line.as_bytes().splitn(2, |byte| *byte == b':');
         let field = HeaderName::from_bytes(parts.next()?).ok()?;
         former.append(field, HeaderValue::from_bytes(parts.next()?).ok()?);

@@ -16,7 +16,7 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::{LocatedResource, MirrorRouting, spelling};
 use crate::shared::collapse::hints::UrlHint;
-use crate::upstream::{OriginError, StatusClass, advice_in};
+use crate::upstream::{OriginError, StatusClass, advisory_headers};
 
 /// Why the index cannot be read now.
 pub(super) enum IndexReadError {
@@ -43,7 +43,7 @@ impl From<ProxyError> for IndexReadError {
 }
 
 /// Looks up the requested file's link and digest in the origin's index. Returns an empty entry if the index does not list the file.
-pub(super) async fn entry<'a>(
+pub(super) async fn find_entry<'a>(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
     mirrored: &'a MirrorRequest,
@@ -52,7 +52,7 @@ pub(super) async fn entry<'a>(
     let lookups = || {
         let wanted = spelling::path(request.original.path_and_query.path());
         // The index is asked for as the client spells the name, if the preset reads that spelling.
-        let spelled = preset.lookups(mirrored.located.spelled_path(), &wanted);
+        let spelled = preset.lookups(mirrored.located.upstream_path(), &wanted);
         if spelled.is_empty() {
             preset.lookups(&mirrored.located.place.path, &wanted)
         } else {
@@ -125,21 +125,27 @@ async fn search(
     };
     let no_cache = (source == Source::Confirmed)
         .then(|| (CACHE_CONTROL, HeaderValue::from_static("no-cache")));
-    let mut request =
-        keys::request(mirrors, client, at, document, Method::GET, no_cache.into_iter().collect());
+    let mut request = keys::build_request(
+        mirrors,
+        client,
+        at,
+        document,
+        Method::GET,
+        no_cache.into_iter().collect(),
+    );
     // This thread reads the bytes, and must not touch the mapping.
     request.client.takes_mapped = false;
     let request = Arc::new(request);
     let response = if source == Source::Fetched {
-        mirrors.cache.pass(&request, Forward::Miss, Extensions::new()).await?
+        mirrors.cache.bypass(&request, Forward::Miss, Extensions::new()).await?
     } else {
         mirrors.cache.get(&request, Extensions::new).await?
     };
     let status = response.head.status();
     let served = response.result.served;
-    match StatusClass::of(status) {
+    match StatusClass::from_status(status) {
         StatusClass::Outage => {
-            return Err(IndexReadError::Outage(status, advice_in(response.head.headers())));
+            return Err(IndexReadError::Outage(status, advisory_headers(response.head.headers())));
         }
         StatusClass::Denied => return Err(IndexReadError::Status(status)),
         _ => {}

@@ -15,11 +15,11 @@ use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARMING};
 use crate::route::Target;
-use crate::upstream::OWN_AGENT;
+use crate::upstream::NODE_USER_AGENT;
 
 /// Builds a cache request on behalf of `client`. `at` is the resource's path on this node. `fields` holds the range, conditional and
 /// `Cache-Control` headers.
-pub(super) fn request(
+pub(super) fn build_request(
     mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,
     at: PathAndQuery,
@@ -27,16 +27,16 @@ pub(super) fn request(
     method: Method,
     mut fields: HeaderMap,
 ) -> ProxyRequest {
-    fields.extend(only(&client.headers, &["via", WARMING]));
+    fields.extend(select_headers(&client.headers, &["via", WARMING]));
     // Not the client's: with one that the origin refuses, it could have the responses of all others removed.
-    fields.insert(USER_AGENT, OWN_AGENT);
+    fields.insert(USER_AGENT, NODE_USER_AGENT);
     fields.insert(ACCEPT, HeaderValue::from_static(mirrored.located.resource.accept));
     let target = Target { key: key(mirrors, client, &mirrored), ..mirrored.located.target.clone() };
     client.for_mirror(at, target, (mirrored, mirrors.clone()), method, fields)
 }
 
 /// Returns a copy of `fields` with only the headers listed in `names`.
-pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
+pub(super) fn select_headers(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
     let named = fields.iter().filter(|(name, _)| names.contains(&name.as_str()));
     named.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
@@ -48,11 +48,11 @@ pub(super) fn key(
     client: &ProxyRequest,
     mirrored: &MirrorRequest,
 ) -> String {
-    let current = key_at(mirrors, client, mirrored, &mirrored.located.target.key, None);
+    let current = key_for_url(mirrors, client, mirrored, &mirrored.located.target.key, None);
     let store = &mirrors.store;
     match &mirrored.located.spelled {
         Some(spelled) if !store.may_hold(&current) => {
-            let former = key_at(mirrors, client, mirrored, &spelled.key, None);
+            let former = key_for_url(mirrors, client, mirrored, &spelled.key, None);
             if store.may_hold(&former) { former } else { current }
         }
         _ => current,
@@ -61,19 +61,19 @@ pub(super) fn key(
 
 /// Returns the possible cache key suffixes for `mirrored`, such as `#name-HASH`. The hash is keyed with a secret and the node may know
 /// several secrets, so there is one suffix per secret.
-pub(super) fn ends(
+pub(super) fn key_suffixes(
     mirrors: &MirrorService,
     client: &ProxyRequest,
     mirrored: &MirrorRequest,
 ) -> Vec<String> {
     let secrets = mirrors.store.all_secrets().into_iter();
     secrets
-        .map(|secret| key_at(mirrors, client, mirrored, "", Some(secret)))
+        .map(|secret| key_for_url(mirrors, client, mirrored, "", Some(secret)))
         .filter(|end| !end.is_empty())
         .collect()
 }
 
-fn key_at(
+fn key_for_url(
     mirrors: &MirrorService,
     client: &ProxyRequest,
     mirrored: &MirrorRequest,
@@ -93,15 +93,17 @@ fn key_at(
             }
             _ => body_key(mirrors, url, name.etag.as_bytes()),
         },
-        MirrorStep::Name => match reader(client, mirrored) {
+        MirrorStep::Name => match requester_identity(client, mirrored) {
             Some(reader) => hashed(&|secret| format!("{url}#name-{}", hash(secret, &[&reader]))),
             None => format!("{url}#name"),
         },
-        MirrorStep::Whole => match reader(client, mirrored) {
+        MirrorStep::Whole => match requester_identity(client, mirrored) {
             None if has_one_form(resource) => url.to_owned(),
             reader => {
-                let links =
-                    resource.rewrite().map(|rewrite| links(client, rewrite)).unwrap_or_default();
+                let links = resource
+                    .rewrite()
+                    .map(|rewrite| link_settings_key(client, rewrite))
+                    .unwrap_or_default();
                 let parts =
                     [&reader.unwrap_or_default()[..], resource.accept.as_bytes(), links.as_bytes()];
                 hashed(&|secret| format!("{url}#{}", hash(secret, &parts)))
@@ -119,9 +121,9 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
 ///
 /// A route with its own credentials is identified by its path, so that changing the password keeps the cache valid. The route is also
 /// included if the client names another host, because a second route may cache the same URLs for different clients.
-fn reader(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
+fn requester_identity(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
-    let route_counts = mirrored.located.elsewhere.is_some() || settings.has_own_keys();
+    let route_counts = mirrored.located.elsewhere.is_some() || settings.has_route_scoped_keys();
     let route = route_counts.then(|| client.route.key_path().into_bytes());
     match &mirrored.credentials {
         Some(login) => Some([&route.unwrap_or_default(), login.as_bytes()].join(&b'\n')),
@@ -130,7 +132,7 @@ fn reader(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
 }
 
 /// Joins the node address and the settings that affect a document's rewritten links into one string, to be hashed into the cache key.
-fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
+fn link_settings_key(client: &ProxyRequest, rewrite: Rewrite) -> String {
     let settings = &client.route.settings;
     let node = if rewrite.names_node() { client.node_url() } else { String::new() };
     let hosts = settings.allow_hosts.iter().map(ToString::to_string);

@@ -22,14 +22,17 @@ use super::service::MirrorService;
 use super::steps::StepSource;
 use crate::origin::verdict::is_withdrawal;
 use crate::records::Revocation;
-use crate::request::mirrored::{DIGEST, FORMER, MirrorRequest, MirrorStep, WITNESS, parsed, set};
+use crate::request::mirrored::{
+    DIGEST_HEADER, FORMER_VERSION_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER, parse_header,
+    set_header,
+};
 use crate::request::{ProxyRequest, StepOrigin};
-use crate::upstream::{FOREVER, OriginBody, OriginError};
+use crate::upstream::{IMMUTABLE_LIFETIME, OriginBody, OriginError};
 
 /// How long to wait before retrying a file list that exceeded the size limit.
-const TOO_LONG_LIFETIME: Duration = Duration::from_hours(1);
+const OVERSIZED_LIST_RETRY_DELAY: Duration = Duration::from_hours(1);
 /// Maximum length of a body that is prefetched in the background.
-const MAX_OWN_BODY_BYTES: usize = 64 << 20;
+const MAX_PREFETCH_BYTES: usize = 64 << 20;
 
 /// A background job that prefetches related data for use during an outage. Holds the origin response headers that triggered it.
 struct Lesson {
@@ -52,7 +55,7 @@ impl MirrorService {
     /// response.
     ///
     /// If the hub reports the repository as withdrawn, removes its cached metadata instead, and waits for the removal.
-    pub(super) async fn learn(
+    pub(super) async fn prefetch_metadata(
         self: &Arc<Self>,
         request: &ProxyRequest,
         status: StatusCode,
@@ -71,11 +74,11 @@ impl MirrorService {
         {
             let reader = reader(self, request, mirrored);
             let spares_kept = is_withdrawal(request, status);
-            return Box::pin(reader.forget(&hub.repository, spares_kept)).await;
+            return Box::pin(reader.remove_cached_metadata(&hub.repository, spares_kept)).await;
         }
         let is_name = matches!(mirrored.step, MirrorStep::Name) && status == StatusCode::OK;
         let may_teach = has_login && matches!(status.as_u16(), 200 | 304 | 404 | 410)
-            || is_name && (hub.is_some() || lasting_path(preset, mirrored, fields).is_some());
+            || is_name && (hub.is_some() || immutable_path(preset, mirrored, fields).is_some());
         if !may_teach || ResponseDirectives::of(fields, &[]).no_store {
             return;
         }
@@ -87,7 +90,7 @@ impl MirrorService {
         let mirrored = mirrored.clone();
         let fields = fields.clone();
         let awaited =
-            request.is_warming().then(|| self.lessons.announce(&mirrored.located.target.key));
+            request.is_warming().then(|| self.lessons.mark_running(&mirrored.located.target.key));
         let lesson = Lesson { mirrors, preset, request, mirrored, hub, status, fields };
         self.lessons.tasks.spawn(async move {
             lesson.run().await;
@@ -96,14 +99,14 @@ impl MirrorService {
     }
 
     /// Whether a background prefetch that the `warm` command triggered for the request's URL is still running.
-    pub(crate) fn is_learning_for_warm(&self, request: &ProxyRequest) -> bool {
+    pub(crate) fn is_prefetching_for_warm(&self, request: &ProxyRequest) -> bool {
         let url = request.mirrored.as_ref().map(|mirrored| &mirrored.located.target.key);
-        url.is_some_and(|url| self.lessons.is_announced(url))
+        url.is_some_and(|url| self.lessons.is_running(url))
     }
 
     /// Revokes a user's cached access to a repository after the service has refused the user's credentials. Otherwise the cache would serve
     /// the user again during an outage, and would serve kept files indefinitely if the service later deleted the repository.
-    pub(super) async fn forget_names(
+    pub(super) async fn revoke_cached_access(
         self: &Arc<Self>,
         request: &ProxyRequest,
         mirrored: &MirrorRequest,
@@ -123,8 +126,8 @@ impl MirrorService {
             (None, None) => return,
         };
         let prefixes = folders.iter().map(|folder| format!("{}{folder}", located.root)).collect();
-        let ends =
-            reader(self, request, mirrored).key_ends(&path_of(request, mirrored), MirrorStep::Name);
+        let ends = reader(self, request, mirrored)
+            .key_suffixes(&path_of(request, mirrored), MirrorStep::Name);
         self.cache.revoke(Revocation { prefixes, ends }).await;
     }
 }
@@ -136,12 +139,12 @@ impl Lesson {
         let is_name =
             matches!(self.mirrored.step, MirrorStep::Name) && self.status == StatusCode::OK;
         if is_name {
-            self.name_by_digest().await;
+            self.cache_under_digest().await;
         }
         let is_public = has_login && Box::pin(self.is_public()).await;
         // One list serves all readers of a public repository.
-        if is_name && !(is_public && Box::pin(self.list_commit(reader.anonymous())).await) {
-            Box::pin(self.list_commit(reader)).await;
+        if is_name && !(is_public && Box::pin(self.prefetch_file_list(reader.anonymous())).await) {
+            Box::pin(self.prefetch_file_list(reader)).await;
         }
     }
 
@@ -155,15 +158,19 @@ impl Lesson {
     }
 
     /// Caches the response headers for an image tag under the manifest's digest path too, for the same credentials.
-    async fn name_by_digest(&self) {
+    async fn cache_under_digest(&self) {
         let reader = self.reader();
-        let path = lasting_path(self.preset, &self.mirrored, &self.fields);
+        let path = immutable_path(self.preset, &self.mirrored, &self.fields);
         let Some(path) = path.and_then(|path| reader.locate(&path)) else { return };
         let mut fields = self.fields.clone();
         // It describes another digest.
-        fields.remove(FORMER);
+        fields.remove(FORMER_VERSION_HEADER);
         if reader.credentials.is_none() {
-            set(&mut fields, CACHE_CONTROL, format!("max-age={}, immutable", FOREVER.as_secs()));
+            set_header(
+                &mut fields,
+                CACHE_CONTROL,
+                format!("max-age={}, immutable", IMMUTABLE_LIFETIME.as_secs()),
+            );
         }
         let plain = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
         let mirrored = MirrorRequest { located: path.located, ..self.mirrored.clone() };
@@ -174,25 +181,25 @@ impl Lesson {
     }
 
     /// Prefetches the file list and the branch information for the requested file's commit. Returns whether the file list is now stored.
-    async fn list_commit(&self, reader: OwnReader<'_>) -> bool {
+    async fn prefetch_file_list(&self, reader: OwnReader<'_>) -> bool {
         let Some((hub, commit)) = self.hub.as_ref().zip(HubRequest::commit_of(&self.fields)) else {
             return false;
         };
         let lessons = &self.mirrors.lessons;
         // A purge may have removed the list.
-        let purges = self.mirrors.bodies.in_flight.purges();
-        let key = (self.repository(), reader.credentials, commit, purges);
-        let pointer = lessons.once(("pointer", &key, &hub.revision), async {
-            fetch_pointer(reader, hub, commit).await;
+        let purges = self.mirrors.bodies.in_flight.purge_count();
+        let key = (self.repository_key(), reader.credentials, commit, purges);
+        let pointer = lessons.run_once(("pointer", &key, &hub.revision), async {
+            prefetch_branch_info(reader, hub, commit).await;
             (true, self.lifetime())
         });
-        let list = lessons.once(("list", &key), async {
+        let list = lessons.run_once(("list", &key), async {
             let _permit = lessons.fetches.acquire().await;
             match reader.search(hub, commit, MissingPages::Fetch).await {
                 Err(ReadFailure::TooLong) => {
                     let url = self.request.logged_url();
                     tracing::info!(%url, "the repository has too many files to be listed in an outage");
-                    (false, TOO_LONG_LIFETIME)
+                    (false, OVERSIZED_LIST_RETRY_DELAY)
                 }
                 found => (found.is_ok(), self.lifetime()),
             }
@@ -201,7 +208,7 @@ impl Lesson {
     }
 
     /// Returns a key that identifies the repository. If the preset finds no repository in the path, each URL counts as its own repository.
-    fn repository(&self) -> (&str, &str, String) {
+    fn repository_key(&self) -> (&str, &str, String) {
         let located = &self.mirrored.located;
         let of_preset =
             || self.preset.repository(&located.place.path).unwrap_or(&located.place.path);
@@ -217,24 +224,28 @@ impl Lesson {
 ///
 /// If `file` was requested by commit ID, fetches the default branch's document, but only if none is cached. A refreshed document could
 /// point to a newer commit whose files the node lacks.
-async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
+async fn prefetch_branch_info(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
     let is_pinned = file.commit().is_some();
     let revision = if is_pinned { HubRequest::MAIN } else { &file.revision };
     let branch = HubRequest { revision: revision.to_owned(), ..file.clone() };
-    if reader.pointer(&branch).await.is_some_and(|(_, known)| is_pinned || known == commit) {
+    if reader
+        .resolve_stored_revision(&branch)
+        .await
+        .is_some_and(|(_, known)| is_pinned || known == commit)
+    {
         return;
     }
     if let Some(path) =
         file.repository.pointer_paths(revision).first().and_then(|path| reader.locate(path))
         && let Some(response) = reader.fetch(&path, MirrorStep::Whole).await
     {
-        let _ = read_body(response, MAX_OWN_BODY_BYTES, |_| ()).await;
+        let _ = read_body(response, MAX_PREFETCH_BYTES, |_| ()).await;
     }
 }
 
 /// Returns the immutable, digest-addressed path for a mutable resource such as an image tag. Returns `None` unless the service itself
 /// stated the digest.
-fn lasting_path(
+fn immutable_path(
     preset: &dyn Preset,
     mirrored: &MirrorRequest,
     fields: &HeaderMap,
@@ -243,8 +254,8 @@ fn lasting_path(
     // A query may hold the secret that has opened it.
     let may_move = located.resource.class == Class::Revalidate
         && located.place.query.is_none()
-        && !fields.contains_key(WITNESS);
-    let digest: Digest = may_move.then(|| parsed(fields, &DIGEST))??;
+        && !fields.contains_key(WITNESS_HEADER);
+    let digest: Digest = may_move.then(|| parse_header(fields, &DIGEST_HEADER))??;
     preset.lasting_path(&located.place.path, &digest)
 }
 

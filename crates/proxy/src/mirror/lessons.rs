@@ -12,7 +12,7 @@ use crate::shared::background::BackgroundTasks;
 /// Maximum number of remembered prefetch results. If a result is dropped, its request is sent again.
 const MAX_RESULTS: usize = 16 * 1024;
 /// Concurrency limit for fetching file lists, and separately for searching stored lists. Each operation holds one page in memory.
-const MAX_LISTS: usize = 4;
+const MAX_CONCURRENT_LISTS: usize = 4;
 
 /// The shared result of a background request: whether it succeeded, and how long the result stays valid.
 type Attempt = Arc<OnceCell<(bool, Duration)>>;
@@ -31,7 +31,7 @@ pub(super) struct LearningState {
 
 impl Default for LearningState {
     fn default() -> Self {
-        let [fetches, searches] = [MAX_LISTS; 2].map(Semaphore::new);
+        let [fetches, searches] = [MAX_CONCURRENT_LISTS; 2].map(Semaphore::new);
         let (attempts, awaited) = Default::default();
         Self { tasks: BackgroundTasks::default(), fetches, searches, attempts, awaited }
     }
@@ -40,7 +40,7 @@ impl Default for LearningState {
 impl LearningState {
     /// Runs `attempt`, unless one with this key is running or its result is still valid. Returns whether the attempt
     /// succeeded.
-    pub(super) async fn once(
+    pub(super) async fn run_once(
         &self,
         key: impl Hash,
         attempt: impl Future<Output = (bool, Duration)>,
@@ -62,7 +62,7 @@ impl LearningState {
 
     /// Marks a prefetch for `url` as running until the returned guard is dropped. The `warm` command waits for such prefetches when it
     /// checks that the URL is stored.
-    pub(super) fn announce(&self, url: &str) -> Arc<str> {
+    pub(super) fn mark_running(&self, url: &str) -> Arc<str> {
         let url = Arc::from(url);
         let mut awaited = self.awaited.lock();
         awaited.retain(|awaited_url| awaited_url.strong_count() > 0);
@@ -70,12 +70,12 @@ impl LearningState {
         url
     }
 
-    pub(super) fn is_announced(&self, url: &str) -> bool {
+    pub(super) fn is_running(&self, url: &str) -> bool {
         self.awaited.lock().iter().filter_map(Weak::upgrade).any(|awaited_url| *awaited_url == *url)
     }
 
     /// Records that the attempt with `key` has failed. The failure is remembered for `lifetime`.
-    pub(super) fn fail(&self, key: impl Hash, lifetime: Duration) {
+    pub(super) fn record_failure(&self, key: impl Hash, lifetime: Duration) {
         self.attempts.lock().insert(key, Arc::new(OnceCell::new_with(Some((false, lifetime)))));
     }
 

@@ -16,19 +16,19 @@ use serde_json::json;
 use straightway_caching::Forward;
 use straightway_mirrors::{LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 
-use super::centre_probe::send_and_learn;
+use super::centre_probe::send_and_detect_centre;
 use super::fields::is_outage;
-use super::keys::only;
+use super::keys::select_headers;
 use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::logged::LoggedResult as _;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::set;
+use crate::request::mirrored::set_header;
 use crate::route::Route;
 use crate::upstream::{
-    OriginBody, OriginClient, OriginError, RequestBody, advice_in, as_from_origin,
+    OriginBody, OriginClient, OriginError, RequestBody, advisory_headers, attribute_to_origin,
 };
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -43,7 +43,7 @@ const MAX_REPEATED_BYTES: usize = 1 << 20;
 /// objects.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The headers of the service's error response that are passed on to the client.
-const OF_REFUSAL: [&str; 5] =
+const FORWARDED_ERROR_HEADERS: [&str; 5] =
     ["lfs-authenticate", "location", "www-authenticate", "x-error-code", "x-error-message"];
 
 /// Request extension that marks a client without write permission. Git LFS uses the same `POST` for uploads and downloads, so the
@@ -70,7 +70,11 @@ pub(crate) async fn answer_batch(
     };
     let Some(batch) = LfsBatch::of_download(&body) else {
         let why = "the token allows only downloads; use one that may write";
-        return if may_write { Err(whole(body)) } else { Ok(refusal(StatusCode::FORBIDDEN, why)) };
+        return if may_write {
+            Err(to_request_body(body))
+        } else {
+            Ok(refusal(StatusCode::FORBIDDEN, why))
+        };
     };
     let route = &request.route;
     let authorization = request.headers.get(AUTHORIZATION);
@@ -84,16 +88,17 @@ pub(crate) async fn answer_batch(
     // The node asks for each file without the login too, to learn whether it is public.
     let for_all = async {
         if authorization.is_some() {
-            ask_and_note(mirrors, request, LinkScope { login: None, ..scope }, &batch).await;
+            fetch_and_cache_links(mirrors, request, LinkScope { login: None, ..scope }, &batch)
+                .await;
         }
     };
-    let (answer, ()) = join(ask_and_note(mirrors, request, scope, &batch), for_all).await;
+    let (answer, ()) = join(fetch_and_cache_links(mirrors, request, scope, &batch), for_all).await;
     let links = match answer {
         Some(answer) if !answer.status().is_success() => {
             let mut head = Response::new(());
             *head.status_mut() = answer.status();
-            *head.headers_mut() = only(answer.headers(), &OF_REFUSAL);
-            return Ok(with_text(
+            *head.headers_mut() = select_headers(answer.headers(), &FORWARDED_ERROR_HEADERS);
+            return Ok(json_response(
                 request,
                 head,
                 json!({ "message": "the hub refuses" }).to_string(),
@@ -108,22 +113,23 @@ pub(crate) async fn answer_batch(
 }
 
 /// Sends a Git LFS batch request to the service, and caches the returned download links. Returns `None` if the service fails or times out.
-async fn ask_and_note(
+async fn fetch_and_cache_links(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     scope: LinkScope<'_>,
     batch: &LfsBatch,
 ) -> Option<Response<Option<LfsLinks>>> {
-    let mut fields = only(&request.headers, &["user-agent", "via"]);
+    let mut fields = select_headers(&request.headers, &["user-agent", "via"]);
     fields.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
     let client = mirrors.origins.client_for(request);
-    let asking = Box::pin(ask(mirrors, client, scope.route, scope.repository, batch, fields));
+    let asking =
+        Box::pin(send_batch(mirrors, client, scope.route, scope.repository, batch, fields));
     let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking)
         .await
         .ok_or_log("the origin does not answer an LFS batch")?
         .ok_or_log("an LFS batch has failed at the origin");
     let answer = answer.filter(|answer| !is_outage(answer.status()))?;
-    mirrors.lfs_links.note(scope, batch, answer.body().as_ref());
+    mirrors.lfs_links.update(scope, batch, answer.body().as_ref());
     Some(answer)
 }
 
@@ -135,14 +141,14 @@ pub(super) fn redirect(
     link: &str,
 ) -> Response<OriginBody> {
     let mut response = Response::new(OriginBody::empty());
-    *response.status_mut() = lead_to(response.headers_mut(), oid, link);
+    *response.status_mut() = set_redirect_headers(response.headers_mut(), oid, link);
     response.headers_mut().insert(CONTENT_LENGTH, 0.into());
-    as_from_origin(route, target, response)
+    attribute_to_origin(route, target, response)
 }
 
-fn lead_to(fields: &mut HeaderMap, oid: &str, link: &str) -> StatusCode {
-    set(fields, LOCATION, link.to_owned());
-    set(fields, HeaderName::from_static("x-linked-etag"), format!("\"{oid}\""));
+fn set_redirect_headers(fields: &mut HeaderMap, oid: &str, link: &str) -> StatusCode {
+    set_header(fields, LOCATION, link.to_owned());
+    set_header(fields, HeaderName::from_static("x-linked-etag"), format!("\"{oid}\""));
     StatusCode::FOUND
 }
 
@@ -157,15 +163,15 @@ pub(super) async fn locate(
 ) -> Result<Response<OriginBody>, OriginError> {
     let oid = object.oid.clone();
     let batch = LfsBatch::of_object(object);
-    let fields = only(sent, &["authorization", "user-agent", "via"]);
+    let fields = select_headers(sent, &["authorization", "user-agent", "via"]);
     let (mut head, links) =
-        ask(mirrors, client, route, repository, &batch, fields).await?.into_parts();
-    let mut kept = only(&head.headers, &OF_REFUSAL);
-    kept.extend(advice_in(&head.headers));
+        send_batch(mirrors, client, route, repository, &batch, fields).await?.into_parts();
+    let mut kept = select_headers(&head.headers, &FORWARDED_ERROR_HEADERS);
+    kept.extend(advisory_headers(&head.headers));
     head.headers = kept;
     head.headers.remove(LOCATION);
     head.status = match links.as_ref().map(|links| links.link(&oid)) {
-        Some(Ok(link)) => lead_to(&mut head.headers, &oid, link),
+        Some(Ok(link)) => set_redirect_headers(&mut head.headers, &oid, link),
         Some(Err(status)) => status,
         None if head.status.as_u16() < 400 => StatusCode::BAD_GATEWAY,
         None => head.status,
@@ -176,7 +182,7 @@ pub(super) async fn locate(
 
 /// Sends a Git LFS batch request to the service. The returned body holds the download links, or `None` if the response is unsuccessful or
 /// cannot be parsed.
-async fn ask(
+async fn send_batch(
     mirrors: &MirrorService,
     client: &OriginClient,
     route: &Route,
@@ -190,11 +196,11 @@ async fn ask(
     fields.extend(lfs_fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
     let text = batch.to_json();
     fields.extend([(HOST, target.host), (CONTENT_LENGTH, text.len().into())]);
-    let mut request = Request::new(whole(text.into()));
+    let mut request = Request::new(to_request_body(text.into()));
     *request.method_mut() = Method::POST;
     *request.headers_mut() = fields;
     *request.uri_mut() = target.path_and_query.into();
-    let (head, body) = send_and_learn(mirrors, client, route, request).await?.into_parts();
+    let (head, body) = send_and_detect_centre(mirrors, client, route, request).await?.into_parts();
     let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;
     let links = head.status.is_success().then(|| LfsLinks::of(&body)).flatten();
     Ok(Response::from_parts(head, links))
@@ -209,17 +215,17 @@ where
     Box::pin(Limited::new(body, limit).collect().map_ok(Collected::to_bytes))
 }
 
-fn whole(bytes: Bytes) -> RequestBody {
+fn to_request_body(bytes: Bytes) -> RequestBody {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
 fn respond(request: &ProxyRequest, status: StatusCode, text: String) -> ProxyResponse {
     let mut head = Response::new(());
     *head.status_mut() = status;
-    with_text(request, head, text)
+    json_response(request, head, text)
 }
 
-fn with_text(request: &ProxyRequest, mut head: Response<()>, text: String) -> ProxyResponse {
+fn json_response(request: &ProxyRequest, mut head: Response<()>, text: String) -> ProxyResponse {
     let fields = [(CONTENT_TYPE, LFS_JSON), (CACHE_CONTROL, "no-store")];
     head.headers_mut().extend(fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
     let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);

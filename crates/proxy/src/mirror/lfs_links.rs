@@ -13,7 +13,7 @@ const MAX_LINKS: usize = 4096;
 const MAX_LINK_BYTES: usize = 4096;
 /// How long a Git LFS download link is reused. The time is short because reuse skips the service's access check, and access may have been
 /// revoked.
-const LIFETIME: Duration = Duration::from_mins(1);
+const LINK_TTL: Duration = Duration::from_mins(1);
 
 /// The download links from recent Git LFS batches. They are signed, so they are only kept in memory.
 #[derive(Default)]
@@ -30,7 +30,7 @@ pub(super) struct LinkScope<'a> {
 
 impl RecentLinks {
     /// Replaces the links to the objects of a batch. An object that the service now refuses loses its link.
-    pub(super) fn note(&self, scope: LinkScope<'_>, batch: &LfsBatch, links: Option<&LfsLinks>) {
+    pub(super) fn update(&self, scope: LinkScope<'_>, batch: &LfsBatch, links: Option<&LfsLinks>) {
         for (object, link) in batch.with_links(links) {
             match link.filter(|link| link.len() <= MAX_LINK_BYTES) {
                 Some(link) => self.0.insert(scope.key(object), link.into()),
@@ -52,7 +52,7 @@ impl RecentLinks {
         let (link, age) = self.0.get(scope.key(object))?;
         let settings = &scope.route.settings;
         let ttl = settings.policy.default_lifetime.unwrap_or_default();
-        if age >= LIFETIME || renews_access && age >= ttl || settings.offline {
+        if age >= LINK_TTL || renews_access && age >= ttl || settings.offline {
             // It must not outlast a refusal that the service may give now.
             self.forget(scope, object);
             return None;

@@ -9,10 +9,10 @@ use super::reader::{OwnReader, ReadFailure, read_body};
 use super::recorded::RecordReader;
 use crate::cache::response::ProxyResponse;
 use crate::records::Revocation;
-use crate::request::mirrored::{MirrorStep, parsed};
+use crate::request::mirrored::{MirrorStep, parse_header};
 
 /// Maximum length of a repository description or branch list that is read to resolve a branch.
-const MAX_POINTER_BYTES: usize = 4 << 20;
+const MAX_BRANCH_INFO_BYTES: usize = 4 << 20;
 
 /// Whether to fetch an uncached page of a commit's file list from the hub, or to fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl OwnReader<'_> {
         if let Ok(listed) = self.read_list(search, request, &commit, MissingPages::Fail).await {
             return Some(listed);
         }
-        let records = RecordReader::of_model(self, &request.repository).await?;
+        let records = RecordReader::load_for_model(self, &request.repository).await?;
         let model = &Box::pin(records.version(&commit)).await?.artifact;
         Some(hub_answer(model, request, self.client.route.xet_from()))
     }
@@ -49,7 +49,7 @@ impl OwnReader<'_> {
         if let Some(commit) = request.commit() {
             return Some(commit.to_owned());
         }
-        let last = self.pointer(request).await.map(|(_, commit)| commit);
+        let last = self.resolve_stored_revision(request).await.map(|(_, commit)| commit);
         let pinned = Box::pin(self.recorded_commit(request, last.as_deref())).await;
         pinned.map(|pinned| pinned.revision).or(last)
     }
@@ -61,17 +61,17 @@ impl OwnReader<'_> {
         request: &HubRequest,
         last: Option<&str>,
     ) -> Option<HubRequest> {
-        let records = RecordReader::of_model(self, &request.repository).await?;
+        let records = RecordReader::load_for_model(self, &request.repository).await?;
         let mut branch = percent_decode_str(&request.revision).decode_utf8_lossy();
         // `warm NAME@HEAD` records the default branch under that name.
         if branch == HubRequest::MAIN
-            && records.since_ms(HubRequest::HEAD) > records.since_ms(&branch)
+            && records.last_assigned_ms(HubRequest::HEAD) > records.last_assigned_ms(&branch)
         {
             branch = HubRequest::HEAD.into();
         }
         let mut revision = match request.commit() {
             Some(commit) => commit.to_owned(),
-            None => records.target(&branch, last).await?,
+            None => records.resolve_tag(&branch, last).await?,
         };
         // The branch may fall back to a commit that clients have merely pulled, which only those can read who have its list.
         if request.commit().is_none() && last != Some(&revision) && !records.has_version(&revision)
@@ -83,7 +83,7 @@ impl OwnReader<'_> {
             {
                 return Some(HubRequest { revision, ..request.clone() });
             }
-            revision = records.newest(&branch)?.to_owned();
+            revision = records.last_assigned_version(&branch)?.to_owned();
         }
         let repository =
             HubRepository::named(&records.version(&revision).await?.artifact.repository);
@@ -91,17 +91,21 @@ impl OwnReader<'_> {
     }
 
     /// Resolves the request's branch or tag from the newest stored response. Returns `(response age in seconds, commit ID)`.
-    pub(super) async fn pointer(self, request: &HubRequest) -> Option<(u64, String)> {
+    pub(super) async fn resolve_stored_revision(
+        self,
+        request: &HubRequest,
+    ) -> Option<(u64, String)> {
         let mut found = Vec::new();
         for path in request.repository.pointer_paths(&request.revision) {
             let Some(path) = self.locate(&path) else { continue };
-            for reader in self.and_anonymous() {
-                let Some(response) = reader.stored(&path, MirrorStep::Whole).await else {
+            for reader in self.with_anonymous_fallback() {
+                let Some(response) = reader.get_stored(&path, MirrorStep::Whole).await else {
                     continue;
                 };
-                let age: u64 = parsed(response.head.headers(), &AGE).unwrap_or_default();
+                let age: u64 = parse_header(response.head.headers(), &AGE).unwrap_or_default();
                 let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
-                let document = bytes_of(response, MAX_POINTER_BYTES).await.unwrap_or_default();
+                let document =
+                    read_to_vec(response, MAX_BRANCH_INFO_BYTES).await.unwrap_or_default();
                 let commit = HubRepository::commit_in(&document, &request.revision);
                 found.extend(commit.map(|(commit, _)| (age, commit)));
             }
@@ -116,8 +120,12 @@ impl OwnReader<'_> {
         for revision in [&request.revision, commit, HubRequest::MAIN] {
             for path in request.repository.pointer_paths(revision) {
                 let Some(path) = self.locate(&path) else { continue };
-                let Some(response) = self.known(&path, MirrorStep::Whole).await else { continue };
-                let document = bytes_of(response, MAX_POINTER_BYTES).await.unwrap_or_default();
+                let Some(response) = self.get_stored_or_public(&path, MirrorStep::Whole).await
+                else {
+                    continue;
+                };
+                let document =
+                    read_to_vec(response, MAX_BRANCH_INFO_BYTES).await.unwrap_or_default();
                 if HubRepository::commit_in(&document, revision) == Some((commit.to_owned(), true))
                 {
                     let mut response = Response::new(String::from_utf8(document).ok()?);
@@ -135,7 +143,7 @@ impl OwnReader<'_> {
         request: &HubRequest,
         commit: &str,
     ) -> Option<ServiceEntry> {
-        let records = RecordReader::of_model(self, &request.repository).await?;
+        let records = RecordReader::load_for_model(self, &request.repository).await?;
         records.version(commit).await?.artifact.description.clone()
     }
 
@@ -163,7 +171,7 @@ impl OwnReader<'_> {
             }
             let page = self.page(&path, missing).await.ok_or(ReadFailure::Unavailable)?;
             next = request.repository.next_page(commit, page.head.headers());
-            search.feed(&bytes_of(page, search.room()).await?).map_err(|error| match error {
+            search.feed(&read_to_vec(page, search.room()).await?).map_err(|error| match error {
                 ListError::TooLong => ReadFailure::TooLong,
                 ListError::Malformed => ReadFailure::Unavailable,
             })?;
@@ -175,7 +183,7 @@ impl OwnReader<'_> {
     /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.
     async fn page(self, path: &str, missing: MissingPages) -> Option<ProxyResponse> {
         let path = self.locate(path)?;
-        match self.known(&path, MirrorStep::Whole).await {
+        match self.get_stored_or_public(&path, MirrorStep::Whole).await {
             None if missing == MissingPages::Fetch => {
                 self.send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
                     .await
@@ -193,9 +201,13 @@ impl OwnReader<'_> {
 
     /// Removes the repository descriptions and file lists cached for this reader's credentials, so that they are not served after the hub
     /// has refused access. If `spares_kept` is true, kept responses stay.
-    pub(super) async fn forget(self, repository: &HubRepository, spares_kept: bool) {
+    pub(super) async fn remove_cached_metadata(
+        self,
+        repository: &HubRepository,
+        spares_kept: bool,
+    ) {
         let Some(path) = self.locate(&repository.api_path()) else { return };
-        let ends = self.key_ends(&path, MirrorStep::Whole);
+        let ends = self.key_suffixes(&path, MirrorStep::Whole);
         let prefix = &path.located.target.key;
         let store = &self.mirrors.store;
         for key in self.keys(prefix).await {
@@ -214,7 +226,7 @@ impl OwnReader<'_> {
     }
 }
 
-pub(super) async fn bytes_of(
+pub(super) async fn read_to_vec(
     response: ProxyResponse,
     limit: usize,
 ) -> Result<Vec<u8>, ReadFailure> {

@@ -14,7 +14,7 @@ const MAX_SPANS: usize = 4096;
 const MAX_SPAN_BYTES: usize = 2048;
 /// How long the path range and next-page link of a file list page are cached. A commit's files never change, but the hub's pagination
 /// cursors may.
-const LIFETIME: Duration = Duration::from_mins(5);
+const SPAN_TTL: Duration = Duration::from_mins(5);
 
 /// The range of paths on one page of a hub's file list. It assumes no order of the files.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl PageSpans {
     /// Returns the cached path range of the file list page at `target`, or `None` if it is unknown or has expired.
     pub fn find(&self, route: &Route, target: &str) -> Option<Arc<PageSpan>> {
         let (span, age) = self.0.get((route.root(), target))?;
-        (age < LIFETIME).then_some(span)
+        (age < SPAN_TTL).then_some(span)
     }
 
     /// Records the path range of `files` and the `next` link for the file list page at `target`.

@@ -12,8 +12,8 @@ use super::fields::is_outage;
 use super::reader::OwnReader;
 use super::service::MirrorService;
 use super::steps::StepSource;
-use super::visit::known::from_list;
-use super::visit::substitutes::KNOWN_AFTER;
+use super::visit::known::to_stale_response;
+use super::visit::substitutes::SUBSTITUTE_DELAY;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::origin::verdict::is_withdrawal;
@@ -28,7 +28,7 @@ type Answer = Result<ProxyResponse, ProxyError>;
 impl MirrorService {
     /// Forwards a read-only `POST`, such as `paths-info`, to the hub. If the body is small enough to buffer, retries anonymously when the
     /// credentials are refused, and answers from the stored file list when the hub is slow or failing.
-    pub(crate) async fn query_or_known(
+    pub(crate) async fn query_with_fallback(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         body: RequestBody,
@@ -40,8 +40,8 @@ impl MirrorService {
         let body = timeout(request.route.settings.response_timeout, body.collect()).await;
         let body = body.map_err(|late| OriginError::Request(late.into()))?;
         let body = body.map_err(OriginError::Request)?.to_bytes();
-        let answer = self.query_in_time(request, &body).await?;
-        if StatusClass::of(answer.head.status()) != StatusClass::Denied
+        let answer = self.query_or_use_stored_list(request, &body).await?;
+        if StatusClass::from_status(answer.head.status()) != StatusClass::Denied
             || !request.headers.contains_key(AUTHORIZATION)
         {
             return Ok(answer);
@@ -54,15 +54,19 @@ impl MirrorService {
         let client = request.client.clone();
         let anonymous =
             Arc::new(ProxyRequest::new(route, host, request.method.clone(), uri, fields, client));
-        let public = self.query_in_time(&anonymous, &body).await.ok();
+        let public = self.query_or_use_stored_list(&anonymous, &body).await.ok();
         Ok(public.filter(|public| public.head.status().is_success()).unwrap_or(answer))
     }
 
-    async fn query_in_time(self: &Arc<Self>, request: &Arc<ProxyRequest>, body: &Bytes) -> Answer {
+    async fn query_or_use_stored_list(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        body: &Bytes,
+    ) -> Answer {
         let sent = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
         let late = async {
-            tokio::time::sleep(KNOWN_AFTER).await;
-            self.known_paths(request, body, false).await
+            tokio::time::sleep(SUBSTITUTE_DELAY).await;
+            self.stored_paths_info(request, body, false).await
         };
         let answer = tokio::select! {
             biased;
@@ -74,10 +78,10 @@ impl MirrorService {
             Ok(status) if !is_outage(status) => return answer,
             _ => false,
         };
-        self.known_paths(request, body, only_kept).await.map_or(answer, Ok)
+        self.stored_paths_info(request, body, only_kept).await.map_or(answer, Ok)
     }
 
-    async fn known_paths(
+    async fn stored_paths_info(
         self: &Arc<Self>,
         client: &ProxyRequest,
         body: &[u8],
@@ -99,7 +103,7 @@ impl MirrorService {
             return None;
         }
         match reader.answer_from_list(&asked).await {
-            Some(listed) => Some(from_list(client, listed)),
+            Some(listed) => Some(to_stale_response(client, listed)),
             None => Box::pin(reader.redirect_of_alias(&asked)).await,
         }
     }

@@ -11,7 +11,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use straightway_mirrors::Rewriter;
 
-use super::document::rewriting;
+use super::document::rewrite_body;
 use super::fields::map_links;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
@@ -85,7 +85,7 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
     let is_text = matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
         && !fields.contains_key(CONTENT_ENCODING);
     let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
-    map_field(fields, &ETAG, |stored| public.tag(stored));
+    map_field(fields, &ETAG, |stored| public.public_etag(stored));
     fields.remove(CONTENT_LENGTH);
     fields.remove(ACCEPT_RANGES);
     if status == StatusCode::NOT_MODIFIED {
@@ -95,7 +95,7 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
     let map = Box::new(move |link: &str| links.map(link));
     let rewriter = Rewriter::new(rewrite, content_type.unwrap_or_default(), map);
     if let Some(body) = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery() {
-        response.body = ProxyBody::Stream(rewriting(body, rewriter));
+        response.body = ProxyBody::Stream(rewrite_body(body, rewriter));
     }
 }
 

@@ -6,7 +6,7 @@ use http::{HeaderValue, Method};
 use straightway_caching::Forward;
 use straightway_mirrors::{DocumentFilter, HIDE_XET, Rewriter};
 
-use super::keys::only;
+use super::keys::select_headers;
 use super::service::MirrorService;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
@@ -18,7 +18,7 @@ use crate::upstream::RequestBody;
 
 /// The client request headers that are forwarded to the service. Other headers could make the service perform a different operation with
 /// the route's credentials.
-const SENT: [&str; 8] = [
+const FORWARDED_HEADERS: [&str; 8] = [
     "accept",
     "authorization",
     "content-encoding",
@@ -31,7 +31,7 @@ const SENT: [&str; 8] = [
 
 /// Whether `request` is a read-only `POST`, which [`MirrorService::query`] handles.
 pub(crate) fn is_query(request: &ProxyRequest) -> bool {
-    request.route.is_query(&request.method, request.original.path_and_query.path())
+    request.route.is_read_only_post(&request.method, request.original.path_and_query.path())
 }
 
 impl MirrorService {
@@ -41,7 +41,7 @@ impl MirrorService {
         request: &Arc<ProxyRequest>,
         body: RequestBody,
     ) -> Result<ProxyResponse, ProxyError> {
-        let mut fields = only(&request.forwarded(), &SENT);
+        let mut fields = select_headers(&request.forwarded_headers(), &FORWARDED_HEADERS);
         fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         if let Some(credentials) = &request.route.settings.credentials {
             fields.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
@@ -63,7 +63,7 @@ impl MirrorService {
             response.body = response.body.filtered(DocumentFilter::new(false, Some(rewriter)));
         }
         let result = CacheResult::bypass(Forward::Bypass, Reason::Method);
-        let mut response = ProxyResponse::passed(bodies, request, response, result);
+        let mut response = ProxyResponse::pass_through(bodies, request, response, result);
         // The session may be that of the route's credentials.
         response.head.headers_mut().remove(SET_COOKIE);
         Ok(response)

@@ -12,7 +12,7 @@ use super::service::MirrorService;
 use super::steps::StepSource;
 use crate::cache::response::ProxyResponse;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorRequest, MirrorStep, parsed};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header};
 use crate::route::{LocatedResource, MirrorRouting};
 
 /// Maximum number of cache keys returned by one prefix search.
@@ -50,7 +50,7 @@ impl OwnReader<'_> {
     }
 
     /// Returns the readers to try in order: this reader and, if it has credentials, an anonymous reader for public responses.
-    pub(super) fn and_anonymous(self) -> Vec<Self> {
+    pub(super) fn with_anonymous_fallback(self) -> Vec<Self> {
         [self].into_iter().chain(self.credentials.map(|_| self.anonymous())).collect()
     }
 
@@ -85,8 +85,14 @@ impl OwnReader<'_> {
         let located = path.located.clone();
         let credentials = self.credentials.cloned();
         let mirrored = MirrorRequest { located, step, credentials, listed: Arc::default() };
-        let mut request =
-            keys::request(self.mirrors, self.client, path.at.clone(), mirrored, method, fields);
+        let mut request = keys::build_request(
+            self.mirrors,
+            self.client,
+            path.at.clone(),
+            mirrored,
+            method,
+            fields,
+        );
         // It begins at this member, and may go to the one that has sent the client's request.
         request.headers.remove(VIA);
         request.client.is_member = false;
@@ -107,21 +113,29 @@ impl OwnReader<'_> {
     }
 
     /// Returns the cached response if it is fresh or within its `stale-if-error` period. Never contacts the origin.
-    pub(super) async fn stored(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
-        self.stored_for(self.request(path, step, Method::GET, HeaderMap::new())).await
+    pub(super) async fn get_stored(
+        self,
+        path: &NodePath,
+        step: MirrorStep,
+    ) -> Option<ProxyResponse> {
+        self.get_stored_for(self.request(path, step, Method::GET, HeaderMap::new())).await
     }
 
     /// Returns the cached response to `request` if it is fresh or within its `stale-if-error` period. Never contacts the origin.
-    pub(super) async fn stored_for(self, mut request: ProxyRequest) -> Option<ProxyResponse> {
+    pub(super) async fn get_stored_for(self, mut request: ProxyRequest) -> Option<ProxyResponse> {
         let directives = format!("only-if-cached, max-stale={}", stale_seconds(request.policy()));
         request.headers.insert(CACHE_CONTROL, directives.try_into().ok()?);
         self.send(request).await
     }
 
     /// Returns a cached 2xx response for this reader's credentials, or else a public one.
-    pub(super) async fn known(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
-        for reader in self.and_anonymous() {
-            let stored = reader.stored(path, step.clone()).await;
+    pub(super) async fn get_stored_or_public(
+        self,
+        path: &NodePath,
+        step: MirrorStep,
+    ) -> Option<ProxyResponse> {
+        for reader in self.with_anonymous_fallback() {
+            let stored = reader.get_stored(path, step.clone()).await;
             if stored.as_ref().is_some_and(|response| response.head.status().is_success()) {
                 return stored;
             }
@@ -130,10 +144,10 @@ impl OwnReader<'_> {
     }
 
     /// Returns the cache key suffixes, such as `#name-HASH`, that identify this reader's responses of the kind `step`.
-    pub(super) fn key_ends(self, path: &NodePath, step: MirrorStep) -> Vec<String> {
+    pub(super) fn key_suffixes(self, path: &NodePath, step: MirrorStep) -> Vec<String> {
         let located = path.located.clone();
         let credentials = self.credentials.cloned();
-        keys::ends(
+        keys::key_suffixes(
             self.mirrors,
             self.client,
             &MirrorRequest { located, step, credentials, listed: Arc::default() },
@@ -152,7 +166,7 @@ pub(super) async fn read_body(
     limit: usize,
     mut take: impl FnMut(&[u8]),
 ) -> Result<(), ReadFailure> {
-    if parsed(response.head.headers(), &CONTENT_LENGTH) > Some(limit) {
+    if parse_header(response.head.headers(), &CONTENT_LENGTH) > Some(limit) {
         return Err(ReadFailure::TooLong);
     }
     let (Some(mut body), mut left) = (response.body.into_delivery(), limit) else { return Ok(()) };

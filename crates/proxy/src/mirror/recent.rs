@@ -18,7 +18,7 @@ use crate::bounded_table::BoundedTable;
 
 /// A result that takes at least this long to compute counts as slow. Only slow results may be reused after this node's cache contents
 /// change.
-const SLOW: Duration = Duration::from_millis(50);
+const SLOW_COMPUTE_TIME: Duration = Duration::from_millis(50);
 /// After the cache changes, a slow result may still be reused up to the age `min(compute time * LAG_FACTOR, MAX_LAG)`.
 const LAG_FACTOR: u32 = 10;
 /// Maximum age up to which a result that was slow to compute may be reused after the cache's contents change.
@@ -29,11 +29,11 @@ const MAX_AGE: Duration = Duration::from_mins(1);
 /// and evictions of the others.
 const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
 /// Concurrency limit for computing results of one kind. Each computation may hold a long page in memory.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_COMPUTES: usize = 4;
 /// The memory limit of each [`RecentResults`] cache.
 const MAX_BYTES: u64 = 32 << 20;
 /// The estimated fixed memory overhead of one cached result, in bytes, excluding its strings.
-const RESULT_BYTES: usize = 1024;
+const RESULT_OVERHEAD_BYTES: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct RecentAnswers {
@@ -84,7 +84,7 @@ impl ReusePolicy {
     }
 
     /// Allows a result that was slow to compute to be reused briefly after a cache write or eviction.
-    pub(super) fn lagging_if_slow(self) -> Self {
+    pub(super) fn allow_lag_if_slow(self) -> Self {
         Self { may_lag: true, ..self }
     }
 }
@@ -114,7 +114,7 @@ impl<V: CacheableResult> Default for RecentResults<V> {
         Self {
             hasher: RandomState::new(),
             results: Cache::with_weighter(1024, MAX_BYTES, ByBytes).into(),
-            turns: Semaphore::new(AT_ONCE),
+            turns: Semaphore::new(MAX_CONCURRENT_COMPUTES),
         }
     }
 }
@@ -122,7 +122,7 @@ impl<V: CacheableResult> Default for RecentResults<V> {
 impl<V: CacheableResult> RecentResults<V> {
     /// Returns the cached result for `key`, or computes it with `make`. A `None` result is not cached. The caller must use a key that
     /// changes with each import, purge and reload.
-    pub(super) async fn get(
+    pub(super) async fn get_or_compute(
         &self,
         key: impl Hash,
         ReusePolicy { revision, max_age, may_lag }: ReusePolicy,
@@ -131,7 +131,10 @@ impl<V: CacheableResult> RecentResults<V> {
         let key = self.hasher.hash_one(key);
         let known = || {
             let results = self.results.lock();
-            results.get(&key).filter(|known| known.holds(revision)).map(|known| known.value.clone())
+            results
+                .get(&key)
+                .filter(|known| known.is_reusable(revision))
+                .map(|known| known.value.clone())
         };
         if let Some(value) = known() {
             return Some(value);
@@ -143,8 +146,11 @@ impl<V: CacheableResult> RecentResults<V> {
         let began = Instant::now();
         let value = make.await?;
         let spent = began.elapsed();
-        let lag =
-            if may_lag && spent >= SLOW { MAX_LAG.min(spent * LAG_FACTOR) } else { Duration::ZERO };
+        let lag = if may_lag && spent >= SLOW_COMPUTE_TIME {
+            MAX_LAG.min(spent * LAG_FACTOR)
+        } else {
+            Duration::ZERO
+        };
         // After that time, a lookup may have been given up.
         let max_age = if spent < DISK_TIMEOUT { max_age.max(lag) } else { lag };
         if let Some(revision) = revision.filter(|_| !max_age.is_zero()) {
@@ -157,14 +163,14 @@ impl<V: CacheableResult> RecentResults<V> {
 }
 
 impl<V> RecentResult<V> {
-    fn holds(&self, revision: Option<StoredRevision>) -> bool {
+    fn is_reusable(&self, revision: Option<StoredRevision>) -> bool {
         self.made.elapsed() < if revision == Some(self.revision) { self.max_age } else { self.lag }
     }
 }
 
 impl<V: CacheableResult> Weighter<u64, RecentResult<V>> for ByBytes {
     fn weight(&self, _key: &u64, result: &RecentResult<V>) -> u64 {
-        (RESULT_BYTES + result.value.text_bytes()) as u64
+        (RESULT_OVERHEAD_BYTES + result.value.text_bytes()) as u64
     }
 }
 
@@ -199,7 +205,7 @@ mod tests {
                 is_made = true;
                 (!has_failed).then_some(None)
             };
-            pages.get("page", reuse, making).await;
+            pages.get_or_compute("page", reuse, making).await;
             is_made
         };
         let mut remembered = Vec::new();
@@ -207,14 +213,16 @@ mod tests {
             [("failure", Duration::ZERO, true), ("timeout", DISK_TIMEOUT, false)]
         {
             assert!(is_made(spent, has_failed).await);
-            if !is_made(SLOW, false).await {
+            if !is_made(SLOW_COMPUTE_TIME, false).await {
                 remembered.push(fault);
             }
             tokio::time::advance(MAX_AGE).await;
         }
         assert!(remembered.is_empty(), "{remembered:?}");
-        assert!(is_made(SLOW, false).await && !is_made(SLOW, false).await);
+        assert!(
+            is_made(SLOW_COMPUTE_TIME, false).await && !is_made(SLOW_COMPUTE_TIME, false).await
+        );
         tokio::time::advance(MAX_AGE).await;
-        assert!(is_made(SLOW, false).await);
+        assert!(is_made(SLOW_COMPUTE_TIME, false).await);
     }
 }

@@ -19,7 +19,7 @@ use crate::request::mirrored::MirrorStep;
 use crate::route::spelling;
 
 /// Maximum number of files to check when deciding whether a client may see an imported artifact. One readable file is enough.
-const MAX_WITNESSES: usize = 256;
+const MAX_ACCESS_CHECK_FILES: usize = 256;
 
 pub(super) struct RecordReader<'a> {
     pub(super) reader: OwnReader<'a>,
@@ -33,7 +33,7 @@ pub(super) struct RecordReader<'a> {
 
 impl<'a> RecordReader<'a> {
     /// Loads the artifact records of the repository that `place` belongs to. The set of records may be empty.
-    pub(super) async fn of(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
+    pub(super) async fn load(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
         let preset = reader.client.preset()?;
         let source = reader.mirrors.cache.record_source()?;
         let kind = RecordKind::of(preset.about().name)?;
@@ -53,9 +53,12 @@ impl<'a> RecordReader<'a> {
         Some(Self { reader, kind, name, source, root: reader.client.route.root()?, records })
     }
 
-    pub(super) async fn of_model(reader: OwnReader<'a>, model: &HubRepository) -> Option<Self> {
+    pub(super) async fn load_for_model(
+        reader: OwnReader<'a>,
+        model: &HubRepository,
+    ) -> Option<Self> {
         let place = Place { host: None, path: model.files_path() + "main/file", query: None };
-        let records = Self::of(reader, &place).await.filter(|_| reader.host.is_none())?;
+        let records = Self::load(reader, &place).await.filter(|_| reader.host.is_none())?;
         // `NAME.git` has the subject `NAME`, but the client's rights were not checked for that name.
         let asked: Vec<_> = percent_decode_str(&model.full_name()).collect();
         asked.eq_ignore_ascii_case(records.name.repository.as_bytes()).then_some(records)
@@ -68,9 +71,9 @@ impl<'a> RecordReader<'a> {
 
     /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
     /// routes are reloaded.
-    pub(super) fn state(&self) -> (&str, [u64; 3]) {
+    pub(super) fn result_cache_key(&self) -> (&str, [u64; 3]) {
         let OwnReader { mirrors, client, .. } = self.reader;
-        let purges = mirrors.bodies.in_flight.purges();
+        let purges = mirrors.bodies.in_flight.purge_count();
         (&self.root, [self.records.generation, purges, client.route.routes])
     }
 
@@ -80,7 +83,11 @@ impl<'a> RecordReader<'a> {
         let mut files: Vec<_> = record.artifact.chosen_files().collect();
         // A gated model gives everybody its README, and hides the digests of the rest.
         files.sort_by_key(|file| std::cmp::Reverse(file.size));
-        files.truncate(if record.reason == RecordReason::Imported { MAX_WITNESSES } else { 1 });
+        files.truncate(if record.reason == RecordReason::Imported {
+            MAX_ACCESS_CHECK_FILES
+        } else {
+            1
+        });
         for file in files {
             if self.may_read(&record.artifact.path_of(file)).await {
                 return Some(record);
@@ -90,7 +97,7 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Whether the client may see any recorded version for which `is_wanted` returns true.
-    pub(super) async fn shows_any(&self, is_wanted: impl Fn(&ArtifactRecord) -> bool) -> bool {
+    pub(super) async fn may_see_any(&self, is_wanted: impl Fn(&ArtifactRecord) -> bool) -> bool {
         for StoredRecord { artifact, .. } in self.all() {
             if is_wanted(artifact) && self.version(&artifact.version).await.is_some() {
                 return true;
@@ -110,12 +117,12 @@ impl<'a> RecordReader<'a> {
         let Some(path) = self.locate(path) else { return false };
         path.located.resource.form == Form::File
             && self.public_file(&path, Method::HEAD, HeaderMap::new()).await.is_some()
-            || self.reader.known(&path, MirrorStep::Name).await.is_some()
+            || self.reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
     }
 
     /// Serves an imported file that is requested by the path that it had on the exporting site. Lock files created there still contain such
     /// paths.
-    pub(super) async fn moved_file(
+    pub(super) async fn serve_moved_file(
         &self,
         place: &Place,
         selection: HeaderMap,
@@ -140,14 +147,14 @@ impl<'a> RecordReader<'a> {
         let mut request =
             self.reader.anonymous().request(path, MirrorStep::Whole, method, selection);
         request.client.takes_mapped = self.reader.client.client.takes_mapped;
-        let response = self.reader.stored_for(request).await?;
+        let response = self.reader.get_stored_for(request).await?;
         matches!(response.head.status().as_u16(), 200 | 206 | 304 | 412 | 416).then_some(response)
     }
 
     /// Resolves a branch or tag to a version without contacting the service. `last` is the version that the service last reported. Returns
     /// `None` if no artifact record has the tag.
-    pub(super) async fn target(&self, tag: &str, last: Option<&str>) -> Option<String> {
-        let newest = self.newest(tag)?;
+    pub(super) async fn resolve_tag(&self, tag: &str, last: Option<&str>) -> Option<String> {
+        let newest = self.last_assigned_version(tag)?;
         if self.targets(tag).all(|target| target.version == newest)
             && last.is_none_or(|last| last == newest)
         {
@@ -158,12 +165,12 @@ impl<'a> RecordReader<'a> {
     }
 
     /// The version that an operator command, such as `import` or `warm`, most recently assigned to the branch or tag.
-    pub(super) fn newest(&self, tag: &str) -> Option<&str> {
+    pub(super) fn last_assigned_version(&self, tag: &str) -> Option<&str> {
         Some(&self.targets(tag).max_by_key(|target| target.since_ms)?.version)
     }
 
     /// Returns when a command such as `import` or `warm` last assigned a version to the branch or tag, in Unix milliseconds.
-    pub(super) fn since_ms(&self, tag: &str) -> Option<u64> {
+    pub(super) fn last_assigned_ms(&self, tag: &str) -> Option<u64> {
         self.targets(tag).map(|target| target.since_ms).max()
     }
 
@@ -203,7 +210,11 @@ impl<'a> RecordReader<'a> {
         };
         let mirrors = self.reader.mirrors;
         // Between two outages, a client of another member may have moved a tag.
-        let reuse = mirrors.reuse(self.reader.client.is_offline()).lagging_if_slow();
-        mirrors.recent.tags.get((self.state(), &self.name.repository), reuse, asking).await
+        let reuse = mirrors.reuse_policy(self.reader.client.is_offline()).allow_lag_if_slow();
+        mirrors
+            .recent
+            .tags
+            .get_or_compute((self.result_cache_key(), &self.name.repository), reuse, asking)
+            .await
     }
 }

@@ -13,7 +13,7 @@ const MIN_DOCUMENT_BYTES: usize = 16 << 10;
 /// The memory limit for all cached file lists. It is enough for the 200,000 files that a bundle can have.
 const MAX_BYTES: u64 = 64 << 20;
 /// How long a list is reused. It must expire, because neither an eviction nor the end of an outage changes its key.
-const LIFETIME: Duration = Duration::from_mins(1);
+const LIST_TTL: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(super) struct RecordedLists {
@@ -46,19 +46,19 @@ impl RecordedLists {
 
     pub(super) fn find(&self, key: u64) -> Option<SortedFiles> {
         let lists = self.lists.lock();
-        lists.get(&key).filter(|list| list.made.elapsed() < LIFETIME).map(|list| list.files.clone())
+        lists.get(&key).filter(|list| list.made.elapsed() < LIST_TTL).map(|list| list.files.clone())
     }
 
     /// Parses the file list in `document`, caches it under `key` and returns it. Returns `None` if the document is too short to be worth
     /// caching, or is not a file list.
-    pub(super) fn note(&self, key: u64, document: &[u8]) -> Option<SortedFiles> {
+    pub(super) fn parse_and_insert(&self, key: u64, document: &[u8]) -> Option<SortedFiles> {
         if document.len() < MIN_DOCUMENT_BYTES {
             return None;
         }
         let files = SortedFiles::new(ListedFile::all_in(document).ok()?);
         let bytes = files.memory_bytes() as u64;
         let mut lists = self.lists.lock();
-        lists.retain(|_, list| list.made.elapsed() < LIFETIME);
+        lists.retain(|_, list| list.made.elapsed() < LIST_TTL);
         lists.insert(key, RecordedList { files: files.clone(), bytes, made: Instant::now() });
         Some(files)
     }
@@ -78,13 +78,13 @@ mod tests {
     async fn only_a_long_list_is_remembered_and_only_for_its_lifetime() {
         let lists = RecordedLists::new();
         for (key, len) in [(1, 1), (2, MIN_DOCUMENT_BYTES)] {
-            lists.note(
+            lists.parse_and_insert(
                 key,
                 format!(r#"[{{"type":"file","path":"{}"}}]"#, "a".repeat(len)).as_bytes(),
             );
         }
         assert!(lists.find(1).is_none() && lists.find(2).is_some());
-        tokio::time::advance(LIFETIME).await;
+        tokio::time::advance(LIST_TTL).await;
         assert!(lists.find(2).is_none());
     }
 }

@@ -9,7 +9,7 @@ use crate::upstream::LastRedirect;
 
 const MAX_BODIES: usize = 1024;
 /// How long a cached redirect target is reused, unless its server rejects it earlier.
-const LIFETIME: Duration = Duration::from_mins(10);
+const REDIRECT_TTL: Duration = Duration::from_mins(10);
 
 /// The last redirect for each body, path and set of credentials.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct BodyRedirects(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
 impl BodyRedirects {
     /// Returns the cached redirect target that all requests for the same body version share. Returns `None` unless the request is a
     /// [`MirrorStep::Body`], because the content of other URLs may change.
-    pub(super) fn of_body(
+    pub(super) fn for_body(
         &self,
         request: &ProxyRequest,
         mirrored: &MirrorRequest,
@@ -30,7 +30,7 @@ impl BodyRedirects {
             &mirrored.located.target.key,
             &mirrored.credentials,
         );
-        if let Some((known, _)) = self.0.get(key).filter(|(_, age)| *age < LIFETIME) {
+        if let Some((known, _)) = self.0.get(key).filter(|(_, age)| *age < REDIRECT_TTL) {
             return Some(known);
         }
         let new = Arc::<LastRedirect>::default();

@@ -6,7 +6,7 @@ use straightway_mirrors::{HubRepository, HubRequest};
 
 use super::reader::OwnReader;
 use super::recorded::RecordReader;
-use super::visit::known::from_list;
+use super::visit::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
 
 const NO_REPOSITORY: &str =
@@ -29,7 +29,7 @@ impl OwnReader<'_> {
             .status(StatusCode::TEMPORARY_REDIRECT)
             .header(CACHE_CONTROL, "private, no-cache")
             .header(CONTENT_LENGTH, "0");
-        let mut response = from_list(self.client, redirect.body(String::new()).ok()?);
+        let mut response = to_stale_response(self.client, redirect.body(String::new()).ok()?);
         // Set last, because a new response takes a location for a path at the origin.
         let location = format!("{}{moved}", route.settings.path);
         response.head.headers_mut().insert(LOCATION, location.try_into().ok()?);
@@ -38,26 +38,26 @@ impl OwnReader<'_> {
 
     /// Returns a 404 if the requested `OWNER/NAME` is really a file or folder in a model without an owner. For example, `HfFileSystem`
     /// first treats `gpt2/config.json` as a repository, and tries `gpt2` only after this 404.
-    pub(super) async fn absence_of_entry(self, request: &HubRequest) -> Option<ProxyResponse> {
+    pub(super) async fn not_found_if_entry(self, request: &HubRequest) -> Option<ProxyResponse> {
         let (shorter, entry) = request.without_owner()?;
-        if !RecordReader::of_model(self, &request.repository).await?.all().is_empty() {
+        if !RecordReader::load_for_model(self, &request.repository).await?.all().is_empty() {
             return None;
         }
         let model = self.model_with_alias(&shorter).await.unwrap_or(shorter.repository);
         let has_entry = |record: &ArtifactRecord| {
             record.files.iter().any(|file| file.name.split('/').next() == Some(entry))
         };
-        if !RecordReader::of_model(self, &model).await?.shows_any(has_entry).await {
+        if !RecordReader::load_for_model(self, &model).await?.may_see_any(has_entry).await {
             return None;
         }
         let mut absence = self.client.preset()?.absence(&model.api_path(), NO_REPOSITORY);
         absence.headers_mut().insert("x-error-code", HeaderValue::from_static("RepoNotFound"));
-        Some(from_list(self.client, absence))
+        Some(to_stale_response(self.client, absence))
     }
 
     async fn model_with_alias(self, request: &HubRequest) -> Option<HubRepository> {
         // A name with records is never redirected, so there is no loop.
-        let asked = RecordReader::of_model(self, &request.repository)
+        let asked = RecordReader::load_for_model(self, &request.repository)
             .await
             .filter(|records| records.all().is_empty())?;
         let versions = asked.source.versions_with_alias(&asked.name, &self.client.route.root()?);
@@ -65,9 +65,9 @@ impl OwnReader<'_> {
             return None;
         }
         // The hub may have given the name to another repository.
-        let last = Box::pin(self.pointer(request)).await;
+        let last = Box::pin(self.resolve_stored_revision(request)).await;
         for (name, version) in versions.into_iter().rev() {
-            let records = RecordReader::of_model(self, &HubRepository::named(&name)).await?;
+            let records = RecordReader::load_for_model(self, &HubRepository::named(&name)).await?;
             if last.as_ref().is_none_or(|(_, commit)| records.has_version(commit))
                 && let Some(record) = records.version(&version).await
             {

@@ -40,7 +40,7 @@ pub(super) struct DeniedLogins {
 impl DeniedLogins {
     /// Records the service's response to a request that was sent at `sent`. Converts a 404 or 410 to a 403 if the request's credentials
     /// turn out to be revoked.
-    pub(super) async fn judge(
+    pub(super) async fn detect_revocation(
         &self,
         cache: &HttpCache,
         request: &ProxyRequest,
@@ -70,7 +70,7 @@ impl DeniedLogins {
         let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.api_path());
         let repository = hub.as_deref().map(|path| (route, &*located.root, path));
         let form = (url, matches!(mirrored.step, MirrorStep::Name));
-        if StatusClass::of(status) == StatusClass::Missing {
+        if StatusClass::from_status(status) == StatusClass::Missing {
             let repository = repository.filter(|_| HubRequest::is_withdrawn(status, fields, true));
             let now = Instant::now();
             let mut is_revoked = false;
@@ -110,7 +110,7 @@ impl DeniedLogins {
     }
 }
 
-/// Restores the service's original 404 or 410 in a response that [`DeniedLogins::judge`] converted to a 403.
+/// Restores the service's original 404 or 410 in a response that [`DeniedLogins::detect_revocation`] converted to a 403.
 pub(super) fn restore_status(head: &mut Response<()>) {
     if head.status() == StatusCode::FORBIDDEN
         && let Some(status) = head.headers_mut().remove(SERVICE_STATUS)

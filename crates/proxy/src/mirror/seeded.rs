@@ -14,7 +14,7 @@ use crate::upstream::OriginBody;
 
 /// Converts the hub's `redirect` for a `HEAD` request into a 200, if its digest and length match an imported file. The redirect then need
 /// not be followed.
-pub(super) async fn shorten_probe(
+pub(super) async fn skip_redirect_if_imported(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
     mirrored: &MirrorRequest,
@@ -47,7 +47,7 @@ async fn imported_len(
     let fields =
         HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);
     let at = request.original.path_and_query.clone();
-    let request = Arc::new(keys::request(mirrors, request, at, body, Method::HEAD, fields));
+    let request = Arc::new(keys::build_request(mirrors, request, at, body, Method::HEAD, fields));
     let bodies = &mirrors.bodies;
     // A body that is being fetched was not imported, and this must not wait for it.
     if bodies.in_flight.contains(request.key())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
-use super::centre_probe::{has_passed_node, is_origin_centre, send_and_learn};
+use super::centre_probe::{has_passed_node, is_origin_centre, send_and_detect_centre};
 use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use super::{former, lfs, seeded};
@@ -14,7 +14,7 @@ use crate::route::{LocatedResource, Target};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{
     FollowedResponse, NoToken, OriginBody, OriginClient, OriginError, RedirectRights, StatusClass,
-    TokenLogin, as_head, ask_for_first_byte, no_body, refuses_first_byte,
+    TokenLogin, ask_for_first_byte, into_head_response, no_body, refuses_first_byte,
 };
 
 /// Where a request goes.
@@ -25,7 +25,7 @@ pub(super) enum RequestDestination {
 }
 
 impl RequestDestination {
-    pub(super) fn of(located: &LocatedResource) -> Self {
+    pub(super) fn for_resource(located: &LocatedResource) -> Self {
         located.elsewhere.clone().map_or_else(|| Self::Origin(located.target.clone()), Self::Url)
     }
 }
@@ -69,7 +69,7 @@ impl<'a> ServiceCall<'a> {
     ) -> Result<FollowedResponse, OriginError> {
         let request = self.request;
         let ask = self.send(destination, &Method::GET, sent.clone());
-        let shared = self.mirrors.redirects.of_body(request, self.mirrored);
+        let shared = self.mirrors.redirects.for_body(request, self.mirrored);
         let redirect = shared.as_deref().unwrap_or(&request.redirect);
         redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
     }
@@ -102,9 +102,9 @@ impl<'a> ServiceCall<'a> {
         if !is_final && refuses_first_byte(&followed.response) {
             followed = self.send(destination, &Method::GET, sent).await?;
         }
-        followed.response = as_head(followed.response).await;
+        followed.response = into_head_response(followed.response).await;
         if is_head_refused && followed.response.status().is_success() {
-            hints.note(url, UrlHint::NoHead);
+            hints.insert(url, UrlHint::NoHead);
         }
         Ok(followed)
     }
@@ -115,7 +115,7 @@ impl<'a> ServiceCall<'a> {
         let status = followed.response.status();
         // An error in the service's own terms, such as the hub's `X-Error-Code`, comes from code that has looked for the file.
         let of_preset = self.request.preset().map_or(&[][..], |preset| preset.about().kept_headers);
-        StatusClass::of(status) != StatusClass::Found
+        StatusClass::from_status(status) != StatusClass::Found
             && !matches!(status.as_u16(), 408 | 412 | 429 | 503 | 504)
             // Other servers are sent a `GET` anyway.
             && !followed.has_left
@@ -159,11 +159,11 @@ impl<'a> ServiceCall<'a> {
         mut sent: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
-        let at_centre = self.at_centre(destination).await;
+        let at_centre = self.route_via_origin(destination).await;
         let destination = at_centre.as_ref().unwrap_or(destination);
         let elsewhere = match destination {
             RequestDestination::Url(url)
-                if !route.is_origin(url) && !self.mirrored.is_login_linked() =>
+                if !route.is_origin(url) && !self.mirrored.link_needs_credentials() =>
             {
                 Some(url)
             }
@@ -182,11 +182,11 @@ impl<'a> ServiceCall<'a> {
             return Err(OriginError::Refused(why.into()));
         }
         if self.has_name && method == Method::HEAD {
-            response = Box::pin(self.confirm(response)).await;
+            response = Box::pin(self.skip_redirect_if_cached(response)).await;
         }
         let is_name = method == Method::HEAD && matches!(self.mirrored.step, MirrorStep::Name);
         if is_name && matches!(response.status().as_u16(), 302 | 307) {
-            Box::pin(seeded::shorten_probe(
+            Box::pin(seeded::skip_redirect_if_imported(
                 self.mirrors,
                 self.request,
                 self.mirrored,
@@ -199,7 +199,10 @@ impl<'a> ServiceCall<'a> {
 
     /// Adjusts a destination that is an absolute URL. A URL on the route's origin gets the origin's configured address. Any other URL is
     /// routed through the origin if that origin is itself a Straightway mirror. Returns `None` if no adjustment applies.
-    async fn at_centre(&self, destination: &RequestDestination) -> Option<RequestDestination> {
+    async fn route_via_origin(
+        &self,
+        destination: &RequestDestination,
+    ) -> Option<RequestDestination> {
         let RequestDestination::Url(url) = destination else { return None };
         let route = &*self.request.route;
         if route.is_origin(url) {
@@ -215,10 +218,14 @@ impl<'a> ServiceCall<'a> {
 
     /// Converts a redirect into a 200 with the cached headers, if the redirect states the cached digest and length. Returns other responses
     /// unchanged.
-    async fn confirm(&self, mut response: Response<OriginBody>) -> Response<OriginBody> {
+    async fn skip_redirect_if_cached(
+        &self,
+        mut response: Response<OriginBody>,
+    ) -> Response<OriginBody> {
         if response.status() == StatusCode::FOUND
             && let Some(fields) =
-                former::confirmed(self.mirrors, self.request, response.headers()).await
+                former::headers_matching_redirect(self.mirrors, self.request, response.headers())
+                    .await
         {
             *response.status_mut() = StatusCode::OK;
             *response.headers_mut() = fields;
@@ -259,7 +266,7 @@ impl<'a> ServiceCall<'a> {
                 *request.method_mut() = method.clone();
                 *request.headers_mut() = sent;
                 *request.uri_mut() = target.path_and_query.clone().into();
-                send_and_learn(self.mirrors, self.client, route, request).await
+                send_and_detect_centre(self.mirrors, self.client, route, request).await
             }
         }
     }

@@ -22,7 +22,7 @@ use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::parsed;
+use crate::request::mirrored::parse_header;
 use crate::route::IndexPage;
 
 /// Maximum number of tracked families (groups of package indexes that may list the same files). An evicted index is tracked again the next
@@ -35,11 +35,11 @@ const FAMILY_COUNTERS: usize = 4096;
 /// Maximum path length of a tracked package index, in bytes.
 const MAX_TARGET_BYTES: usize = 256;
 /// How long after receiving an index a client is expected to request the files that belong to that index version.
-const BINDING: Duration = Duration::from_mins(1);
+const INDEX_IN_USE_PERIOD: Duration = Duration::from_mins(1);
 /// Minimum interval between notifications to other members that an unchanged index was served.
-const NOTE_INTERVAL: Duration = Duration::from_secs(5);
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum time for which an index response is delayed while the other members are notified of its version.
-const NOTE_TIMEOUT: Duration = Duration::from_millis(500);
+const NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Tracks which versions of package indexes clients have recently received. Versions are tracked per set of credentials, because the
 /// service may return a different index to each user.
@@ -134,7 +134,7 @@ impl IndexNote {
     ) -> Self {
         let fields = response.head.headers();
         let served = response.result.served;
-        let (route, login) = reader(client);
+        let (route, login) = route_and_credentials(client);
         let [login, validator, date] = [login, validator(fields), fields.get(DATE)]
             .map(|value| value.map(|value| value.as_bytes().to_vec()));
         Self {
@@ -144,7 +144,7 @@ impl IndexNote {
             page,
             validator,
             date,
-            age_seconds: parsed(fields, &AGE),
+            age_seconds: parse_header(fields, &AGE),
             is_from_origin: served.waits_for_origin(),
             is_stale: served == Served::Stale,
         }
@@ -153,8 +153,8 @@ impl IndexNote {
 
 impl ServedIndex {
     /// Whether the index was served so recently that its client may still request the files of this version.
-    pub(super) fn binds(&self) -> bool {
-        self.age() < BINDING
+    pub(super) fn is_recently_served(&self) -> bool {
+        self.age() < INDEX_IN_USE_PERIOD
     }
 
     /// The time since a client last received the index.
@@ -175,7 +175,7 @@ impl Default for FamilyCounters {
 
 impl VersionTables {
     /// Records that an index was served, and notifies the other members. Returns `None` if the index path is too long to track.
-    pub(super) async fn note(
+    pub(super) async fn record_served(
         &self,
         note: IndexNote,
         members: Option<&Peers>,
@@ -183,13 +183,14 @@ impl VersionTables {
         let (id, mut noted) = self.apply(&note)?;
         let Some(members) = members else { return Some(noted) };
         let last_report = self.reported.get((id, note.is_stale));
-        let left = last_report.and_then(|((), age)| NOTE_INTERVAL.checked_sub(age));
+        let left = last_report.and_then(|((), age)| NOTIFY_INTERVAL.checked_sub(age));
         noted.is_new = false;
-        noted.next_note = left.or(Some(NOTE_INTERVAL));
+        noted.next_note = left.or(Some(NOTIFY_INTERVAL));
         if left.is_none_or(|left| left.is_zero()) {
             let call = ProxyCall::Index(json!(note));
-            let all = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
-            drop(timeout(NOTE_TIMEOUT, join_all(all)).await);
+            let all =
+                members.other_ids().into_iter().map(|id| members.call_member(id, call.clone()));
+            drop(timeout(NOTIFY_TIMEOUT, join_all(all)).await);
             // Only now, so that no other client gets the index before the members know of it.
             noted.is_new = self.reported.get((id, note.is_stale)).is_none();
             self.reported.insert((id, note.is_stale), ());
@@ -199,7 +200,7 @@ impl VersionTables {
 
     /// Records that `index` was served again. Does not reorder the indexes, so the caller must ensure that no other index for the same
     /// files has been served in between.
-    pub(super) fn note_again(&self, index: &ServedIndex) {
+    pub(super) fn record_served_again(&self, index: &ServedIndex) {
         index.note_served();
         self.tags.touch(index.tag_entry);
         index.family_entries.iter().for_each(|entry| self.families.touch(*entry));
@@ -268,7 +269,7 @@ impl VersionTables {
         });
         for family in &note.families {
             if first_of(family).is_none_or(|first| !Arc::ptr_eq(&first, &index)) {
-                let mut indexes = self.without(reader, family, page);
+                let mut indexes = self.indexes_except(reader, family, page);
                 indexes.truncate(MAX_INDEXES - 1);
                 indexes.insert(0, index.clone());
                 self.set_family(reader, family, indexes);
@@ -290,24 +291,35 @@ impl VersionTables {
     }
 
     /// Whether the `ETag` or `Last-Modified` in `fields` belongs to a different version than `index`.
-    pub(super) fn differs(&self, index: &ServedIndex, fields: &HeaderMap) -> bool {
+    pub(super) fn is_other_version(&self, index: &ServedIndex, fields: &HeaderMap) -> bool {
         index.tag.is_some_and(|tag| {
             tag != self.hasher.hash_one(validator(fields).map(HeaderValue::as_bytes))
         })
     }
 
     /// Returns the indexes in the group `family` that were recently served on the same route with the same credentials as `client`.
-    pub(super) fn of(&self, client: &ProxyRequest, family: &str) -> Vec<Arc<ServedIndex>> {
-        self.families.get((reader(client), family)).map(|(all, _)| all).unwrap_or_default()
+    pub(super) fn served_indexes(
+        &self,
+        client: &ProxyRequest,
+        family: &str,
+    ) -> Vec<Arc<ServedIndex>> {
+        self.families
+            .get((route_and_credentials(client), family))
+            .map(|(all, _)| all)
+            .unwrap_or_default()
     }
 
     /// Forgets an index that cannot be read any more.
     pub(super) fn forget(&self, client: &ProxyRequest, family: &str, page: &IndexPage) {
         let _changing = self.changing.lock();
-        self.set_family(reader(client), family, self.without(reader(client), family, page));
+        self.set_family(
+            route_and_credentials(client),
+            family,
+            self.indexes_except(route_and_credentials(client), family, page),
+        );
     }
 
-    fn without(
+    fn indexes_except(
         &self,
         reader: (&str, Option<&HeaderValue>),
         family: &str,
@@ -326,6 +338,6 @@ fn validator(fields: &HeaderMap) -> Option<&HeaderValue> {
 }
 
 /// Returns the request's route name and `Authorization` header. Served indexes are tracked separately for each such pair.
-pub(super) fn reader(client: &ProxyRequest) -> (&str, Option<&HeaderValue>) {
+pub(super) fn route_and_credentials(client: &ProxyRequest) -> (&str, Option<&HeaderValue>) {
     (client.route.name(), client.headers.get(AUTHORIZATION))
 }

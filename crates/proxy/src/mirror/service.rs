@@ -63,7 +63,7 @@ impl MirrorService {
     pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
         Some(StoredRevision {
             cache: self.store.revision()?,
-            purges: self.bodies.in_flight.purges(),
+            purges: self.bodies.in_flight.purge_count(),
         })
     }
 
@@ -77,7 +77,7 @@ impl MirrorService {
 
     /// Returns the reuse policy for a result that is about to be computed from cached responses. Call it before reading them, so that
     /// concurrent changes are detected. `may_lag` allows the result to be briefly outdated.
-    pub(super) fn reuse(&self, may_lag: bool) -> ReusePolicy {
+    pub(super) fn reuse_policy(&self, may_lag: bool) -> ReusePolicy {
         ReusePolicy::new(self.settled_revision(), self.origins.members.is_some(), may_lag)
     }
 

@@ -48,17 +48,21 @@ impl StepSource {
         match &self {
             Self::DryRun(run) => run.get(&request).await,
             Self::Origin if !is_name() => {
-                cache.pass(&request, Forward::Miss, Extensions::new()).await
+                cache.bypass(&request, Forward::Miss, Extensions::new()).await
             }
             _ => cache.get(&request, Extensions::new).await,
         }
     }
 
     /// Answers a request for a path that the mirror does not cache.
-    pub(super) async fn pass(&self, cache: &Arc<HttpCache>, request: &Arc<ProxyRequest>) -> Answer {
+    pub(super) async fn bypass(
+        &self,
+        cache: &Arc<HttpCache>,
+        request: &Arc<ProxyRequest>,
+    ) -> Answer {
         match self {
             Self::DryRun(run) => run.pass(request),
-            _ => cache.pass(request, Forward::Bypass, Extensions::new()).await,
+            _ => cache.bypass(request, Forward::Bypass, Extensions::new()).await,
         }
     }
 }

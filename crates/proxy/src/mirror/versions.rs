@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::fields::is_outage;
 use super::hot::AnswerBasis;
 use super::keys;
-use super::served::{IndexFinding, IndexNote, ServedIndex, reader};
+use super::served::{IndexFinding, IndexNote, ServedIndex, route_and_credentials};
 use super::service::MirrorService;
 use super::steps::StepSource;
 use super::visit::MirrorVisit;
@@ -40,14 +40,14 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum size of an index that is read into memory, in bytes.
 const MAX_INDEX_BYTES: usize = 4 << 20;
 /// Concurrency limit for refreshing the files that a new index version lists.
-const MEMBER_FETCHES: usize = 4;
+const MAX_CONCURRENT_REFRESHES: usize = 4;
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
 impl MirrorService {
     /// Answers a request for a package index or for a file listed in an index. Tracks which index version clients have received, so that
     /// they get the files that match that version.
-    pub(super) fn visit_tied<'a>(
+    pub(super) fn visit_with_index<'a>(
         self: &'a Arc<Self>,
         client: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
@@ -56,7 +56,8 @@ impl MirrorService {
     ) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
             if let Some(duty) = ties.duty
-                && let Some(response) = self.compute(client, preset, &located, &ties, duty).await
+                && let Some(response) =
+                    self.generate_response(client, preset, &located, &ties, duty).await
             {
                 return Ok(response);
             }
@@ -65,17 +66,20 @@ impl MirrorService {
                 && located.elsewhere.is_none()
                 && located.place.query.is_none();
             let page = is_noted.then(|| page_of(client, &located));
-            let watch = |family: &String| self.versions.watch(reader(client), family);
+            let watch =
+                |family: &String| self.versions.watch(route_and_credentials(client), family);
             let watches: Vec<_> = ties.belongs_to.iter().map(watch).collect();
-            if let Some(listing) = self.listing(client, preset, &located, &ties.belongs_to).await {
+            if let Some(listing) =
+                self.find_listing(client, preset, &located, &ties.belongs_to).await
+            {
                 located.set_listing(listing);
             }
             let mut response = self.visit(client, preset, located, StepSource::Cache).await?;
             // The right that a signed link gives ends by itself.
             let may_be_signed = !watches.is_empty() && client.uri.query().is_some();
             if ties.duty.is_some() || may_be_signed {
-                AnswerBasis::forget(&mut response);
-            } else if let Some(basis) = AnswerBasis::of(&mut response) {
+                AnswerBasis::prevent_reuse(&mut response);
+            } else if let Some(basis) = AnswerBasis::get_mut(&mut response) {
                 basis.watch(watches);
             }
             if let Some(mut page) =
@@ -87,19 +91,19 @@ impl MirrorService {
                 let renewed = (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
                 let note = IndexNote::new(client, ties.describes, page, &response);
                 let members = self.origins.members.as_ref();
-                if let Some(noted) = self.versions.note(note, members).await {
+                if let Some(noted) = self.versions.record_served(note, members).await {
                     // Of several families, the tables could forget one unnoticed.
                     if noted.watches.len() > 1 {
-                        AnswerBasis::forget(&mut response);
-                    } else if let Some(basis) = AnswerBasis::of(&mut response) {
+                        AnswerBasis::prevent_reuse(&mut response);
+                    } else if let Some(basis) = AnswerBasis::get_mut(&mut response) {
                         basis.watch(noted.watches);
-                        basis.serve(noted.index, noted.next_note);
+                        basis.set_served_index(noted.index, noted.next_note);
                     }
                     if noted.is_new
                         && response.result.served != Served::Stale
                         && let Some(page) = renewed
                     {
-                        self.renew_members(client, preset, page).await;
+                        self.refresh_listed_files(client, preset, page).await;
                     }
                 }
             }
@@ -132,11 +136,12 @@ impl MirrorService {
         let mut rule = LifetimeRule::Fresh;
         if is_doubted || located.resource.class == Class::Revalidate {
             let began_ms = now_ms();
-            let confirmed =
-                self.read(request, credentials, page, LifetimeRule::Since(began_ms + 1)).await;
+            let confirmed = self
+                .fetch_index(request, credentials, page, LifetimeRule::Since(began_ms + 1))
+                .await;
             if let Some((index, search)) = confirmed.zip(search()) {
                 let is_new = index.result.served == Served::Miss;
-                let entry = find(index, search).await.ok_or_log("an index cannot be read")?;
+                let entry = find_entry(index, search).await.ok_or_log("an index cannot be read")?;
                 if !is_new {
                     return entry;
                 }
@@ -145,9 +150,9 @@ impl MirrorService {
             rule = LifetimeRule::Since(began_ms);
         }
         let search = search()?;
-        let index = self.read(request, credentials, page, rule).await;
+        let index = self.fetch_index(request, credentials, page, rule).await;
         match index {
-            Some(index) => find(index, search).await.ok_or_log("an index cannot be read")?,
+            Some(index) => find_entry(index, search).await.ok_or_log("an index cannot be read")?,
             // The client's credentials do not go to the host of a file, so the index may be closed to this request.
             None => Some(listed),
         }
@@ -161,11 +166,14 @@ impl MirrorService {
         ties: &PathTies,
     ) {
         let wanted = &*spelling::path(client.original.path_and_query.path());
-        for index in ties.belongs_to.iter().flat_map(|family| self.versions.of(client, family)) {
+        for index in
+            ties.belongs_to.iter().flat_map(|family| self.versions.served_indexes(client, family))
+        {
             if let Some((IndexFinding::Listed { digest, query }, _)) =
                 self.versions.findings.get((index.id, wanted))
             {
-                return located.set_listing(self.listed(client, located, &index, digest, query));
+                return located
+                    .set_listing(self.build_listing(client, located, &index, digest, query));
             }
         }
     }
@@ -174,7 +182,7 @@ impl MirrorService {
     ///
     /// On a cache hit, the storage server never checks the signature. So access ends when the index stops listing the file for this client.
     /// The index is rechecked once per `ttl`, and access continues during an outage.
-    async fn link_holds(
+    async fn is_link_valid(
         self: &Arc<Self>,
         client: &ProxyRequest,
         located: &LocatedResource,
@@ -183,7 +191,7 @@ impl MirrorService {
         let page = &index.page;
         let wanted = &*spelling::path(client.original.path_and_query.path());
         let lifetime = client.policy().default_lifetime.unwrap_or_default();
-        let key = (reader(client), &page.path, wanted);
+        let key = (route_and_credentials(client), &page.path, wanted);
         if index.age() < lifetime
             || self.versions.confirmed.get(key).is_some_and(|((), age)| age < lifetime)
         {
@@ -192,13 +200,18 @@ impl MirrorService {
         let asking = async {
             let preset = client.preset()?;
             let source = StepSource::Origin;
-            let (request, at) = page_request(client, reader(client).1, page)?;
+            let (request, at) = page_request(client, route_and_credentials(client).1, page)?;
             let (visit, _) = MirrorVisit::new(self, &request, preset, *at, source.clone());
             // Past the cache, because other clients hold the links of the stored page.
             match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
                 Ok(answer) if answer.head.status() == StatusCode::OK => {
                     let search = preset.search_in(&page.path, &located.place.path, wanted)?;
-                    Some(find(answer, search).await.ok_or_log("an index cannot be read")?.is_some())
+                    Some(
+                        find_entry(answer, search)
+                            .await
+                            .ok_or_log("an index cannot be read")?
+                            .is_some(),
+                    )
                 }
                 Ok(answer) => Some(is_outage(answer.head.status())),
                 Err(ProxyError::Origin(error)) => {
@@ -216,7 +229,7 @@ impl MirrorService {
 
     /// Looks up the requested file in the package indexes that were recently served with this client's credentials. The result tells the
     /// cache which version of the file the client expects.
-    async fn listing(
+    async fn find_listing(
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
@@ -226,18 +239,18 @@ impl MirrorService {
         let may_change = located.resource.class == Class::Revalidate;
         let mut newest: Option<Arc<ServedIndex>> = None;
         for family in families {
-            for index in self.versions.of(client, family) {
-                match self.finding(client, preset, located, &index).await {
+            for index in self.versions.served_indexes(client, family) {
+                match self.search_index(client, preset, located, &index).await {
                     Some(IndexFinding::Listed { digest, query }) => {
-                        let listing = self.listed(client, located, &index, digest, query);
+                        let listing = self.build_listing(client, located, &index, digest, query);
                         if listing.link_id.is_none()
-                            || Box::pin(self.link_holds(client, located, &index)).await
+                            || Box::pin(self.is_link_valid(client, located, &index)).await
                         {
                             return Some(listing);
                         }
                         self.versions.forget(client, family, &index.page);
                     }
-                    Some(IndexFinding::Unsearchable) if may_doubt(client, &index) => {
+                    Some(IndexFinding::Unsearchable) if should_revalidate(client, &index) => {
                         newest =
                             newest.filter(|known| known.since_ms >= index.since_ms).or(Some(index));
                     }
@@ -255,7 +268,7 @@ impl MirrorService {
 
     /// Builds the [`FileListing`] that tells the cache which version of the file `index` lists. `query` is the hash of the query string in
     /// the index's link to the file.
-    fn listed(
+    fn build_listing(
         &self,
         client: &ProxyRequest,
         located: &LocatedResource,
@@ -267,21 +280,21 @@ impl MirrorService {
         let signature = target.query().filter(|query| digest.is_some() || looks_signed(query));
         let link_id = signature.and_then(|signature| {
             // The index may have been signed anew since this client has got it.
-            let key = (reader(client), target.as_str(), &index.page.path, &digest);
+            let key = (route_and_credentials(client), target.as_str(), &index.page.path, &digest);
             if query == Some(fingerprint(signature)) {
                 self.versions.links.insert(key, ());
             }
             self.versions.links.get(key)?;
             // A link that one login is shown proves nothing about that of another, which the index may not even check.
             let digits = digest.as_deref().unwrap_or_default();
-            let login = reader(client).1;
+            let login = route_and_credentials(client).1;
             let login = login.map(HeaderValue::as_bytes).unwrap_or_default();
             let secret = self.store.original_secret();
             Some(keys::hash(secret, &[index.page.path.as_bytes(), digits.as_bytes(), login]))
         });
-        let is_judged =
-            located.resource.digest.is_none() && (digest.is_some() || may_doubt(client, index));
-        let binds = located.resource.class == Class::Revalidate && index.binds();
+        let is_judged = located.resource.digest.is_none()
+            && (digest.is_some() || should_revalidate(client, index));
+        let binds = located.resource.class == Class::Revalidate && index.is_recently_served();
         FileListing {
             since_ms: if is_judged { index.since_ms } else { 0 },
             digest,
@@ -292,7 +305,7 @@ impl MirrorService {
     }
 
     /// Searches one version of an index for the requested file, and caches the result. Returns `None` if the index cannot be read.
-    async fn finding(
+    async fn search_index(
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
@@ -307,15 +320,16 @@ impl MirrorService {
             return Some(IndexFinding::Unsearchable);
         };
         let searching = async {
-            let read = |rule| self.read(client, reader(client).1, &index.page, rule);
+            let read =
+                |rule| self.fetch_index(client, route_and_credentials(client).1, &index.page, rule);
             let mut stored = read(LifetimeRule::Stored).await?;
             // The version that the client has got may not have been stored, and the finding lasts as long as that version does.
-            if self.versions.differs(index, stored.head.headers()) {
+            if self.versions.is_other_version(index, stored.head.headers()) {
                 stored = read(LifetimeRule::Since(index.since_ms))
                     .await
                     .filter(|confirmed| confirmed.result.served != Served::Stale)?;
             }
-            find(stored, search).await.ok_or_log("a stored index cannot be read")
+            find_entry(stored, search).await.ok_or_log("a stored index cannot be read")
         };
         let finding = match timeout(INDEX_TIMEOUT, searching)
             .await
@@ -336,7 +350,7 @@ impl MirrorService {
 
     /// Generates a response from a cached document, as `duty` requires: either its checksum, or a copy that states whether clients must log
     /// in. Returns `None` if the origin's response should be used.
-    async fn compute(
+    async fn generate_response(
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
@@ -344,12 +358,15 @@ impl MirrorService {
         ties: &PathTies,
         duty: NodeDuty,
     ) -> Option<ProxyResponse> {
-        let credentials = reader(client).1;
+        let credentials = route_and_credentials(client).1;
         let needs_token = client.client.token.is_some();
         let (page, rule) = match duty {
             NodeDuty::ComputeChecksum => {
-                let indexes = self.versions.of(client, ties.belongs_to.first()?);
-                (indexes.first().filter(|index| index.binds())?.page.clone(), LifetimeRule::Stored)
+                let indexes = self.versions.served_indexes(client, ties.belongs_to.first()?);
+                (
+                    indexes.first().filter(|index| index.is_recently_served())?.page.clone(),
+                    LifetimeRule::Stored,
+                )
             }
             NodeDuty::StateLogin
                 if needs_token
@@ -359,7 +376,7 @@ impl MirrorService {
             }
             NodeDuty::StateLogin | NodeDuty::RenewMembers => return None,
         };
-        let mut response = self.read(client, credentials, &page, rule).await?;
+        let mut response = self.fetch_index(client, credentials, &page, rule).await?;
         let document = collect(std::mem::replace(&mut response.body, ProxyBody::Empty)).await?;
         let fields = response.head.headers_mut();
         let text = if duty == NodeDuty::ComputeChecksum {
@@ -376,14 +393,14 @@ impl MirrorService {
         }
         fields.insert(CONTENT_LENGTH, text.len().into());
         if client.method == Method::GET {
-            response.body = ProxyBody::Stream(Delivery::of(text.into()));
+            response.body = ProxyBody::Stream(Delivery::from_bytes(text.into()));
         }
         Some(response)
     }
 
     /// Refreshes the cached files that a new index version lists. Their older versions would not match the index, and so would be useless
     /// during an outage.
-    async fn renew_members(
+    async fn refresh_listed_files(
         self: &Arc<Self>,
         client: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
@@ -393,26 +410,28 @@ impl MirrorService {
         let client = client.clone();
         let (running, ended) = tokio::sync::oneshot::channel::<()>();
         self.bodies.background.spawn(async move {
-            let paths = mirrors.outdated_members(&client, preset, &page).await;
-            let fetch = |path: String| mirrors.fetch_member(&client, preset, path);
+            let paths = mirrors.outdated_listed_files(&client, preset, &page).await;
+            let fetch = |path: String| mirrors.fetch_listed_file(&client, preset, path);
             stream::iter(paths.unwrap_or_default())
-                .for_each_concurrent(MEMBER_FETCHES, fetch)
+                .for_each_concurrent(MAX_CONCURRENT_REFRESHES, fetch)
                 .await;
             drop(running);
         });
         drop(timeout(INDEX_TIMEOUT, ended).await);
     }
 
-    async fn outdated_members(
+    async fn outdated_listed_files(
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
         page: &IndexPage,
     ) -> Option<Vec<String>> {
-        let index = self.read(client, reader(client).1, page, LifetimeRule::Stored).await?;
+        let index = self
+            .fetch_index(client, route_and_credentials(client).1, page, LifetimeRule::Stored)
+            .await?;
         let members: Arc<[IndexMember]> =
             preset.members(&page.path, &collect(index.body).await?).into();
-        let key = (reader(client), &page.path);
+        let key = (route_and_credentials(client), &page.path);
         let former = self.versions.members.get(key).map(|(former, _)| former).unwrap_or_default();
         self.versions.members.insert(key, members.clone());
         let mut paths = Vec::new();
@@ -431,14 +450,15 @@ impl MirrorService {
         Some(paths)
     }
 
-    async fn fetch_member(
+    async fn fetch_listed_file(
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &'static dyn Preset,
         path: String,
     ) {
         let target = format!("{}{path}", client.route.settings.path);
-        if let Some(request) = own_request(client, reader(client).1, &target, "")
+        if let Some(request) =
+            internal_request(client, route_and_credentials(client).1, &target, "")
             && let Ok(response) = self.get(&request, preset, StepSource::Cache).await
             && !response.result.served.is_from_cache()
             && let Some(mut body) = response.body.into_delivery()
@@ -452,7 +472,8 @@ impl MirrorService {
         let uri = format!("{}{path}", client.route.settings.path).parse().unwrap_or_default();
         let MirrorRouting::Cached(located) = client.route.locate(&uri, "") else { return false };
         let located = Arc::from(located);
-        let personal = reader(client).1.map(|login| (MirrorStep::Name, Some(login.clone())));
+        let personal =
+            route_and_credentials(client).1.map(|login| (MirrorStep::Name, Some(login.clone())));
         [(MirrorStep::Whole, None)].into_iter().chain(personal).any(|(step, credentials)| {
             let located = Arc::clone(&located);
             let mirrored = MirrorRequest { located, step, credentials, listed: Arc::default() };
@@ -461,7 +482,7 @@ impl MirrorService {
     }
 
     /// Fetches an index through the mirror with `credentials`. Returns `None` unless the status is 200.
-    async fn read(
+    async fn fetch_index(
         self: &Arc<Self>,
         client: &ProxyRequest,
         credentials: Option<&HeaderValue>,
@@ -473,7 +494,7 @@ impl MirrorService {
         let visit = self.visit(&request, client.preset()?, *located, StepSource::Cache);
         let mut index = Box::pin(visit).await.ok()?;
         // What is made from it depends on the index that the client has got.
-        AnswerBasis::forget(&mut index);
+        AnswerBasis::prevent_reuse(&mut index);
         (index.head.status() == StatusCode::OK).then_some(index)
     }
 }
@@ -482,8 +503,8 @@ impl MirrorService {
 ///
 /// Returns `false` only if the client is anonymous and the index was served stale, because each revalidation would wait for a failing
 /// origin. A client with credentials must always get its own copy rather than an older anonymous one.
-fn may_doubt(client: &ProxyRequest, index: &ServedIndex) -> bool {
-    !index.is_stale || reader(client).1.is_some()
+fn should_revalidate(client: &ProxyRequest, index: &ServedIndex) -> bool {
+    !index.is_stale || route_and_credentials(client).1.is_some()
 }
 
 fn page_of(client: &ProxyRequest, located: &LocatedResource) -> IndexPage {
@@ -500,7 +521,7 @@ fn page_request(
     credentials: Option<&HeaderValue>,
     page: &IndexPage,
 ) -> Option<(Arc<ProxyRequest>, Box<LocatedResource>)> {
-    let request = own_request(client, credentials, &page.target, &page.accept)?;
+    let request = internal_request(client, credentials, &page.target, &page.accept)?;
     let MirrorRouting::Cached(located) = request.route.locate(&request.uri, &page.accept) else {
         return None;
     };
@@ -508,7 +529,7 @@ fn page_request(
 }
 
 /// Builds an internal `GET` for `target` on the client's mirror route.
-fn own_request(
+fn internal_request(
     client: &ProxyRequest,
     credentials: Option<&HeaderValue>,
     target: &str,
@@ -525,7 +546,7 @@ fn own_request(
 }
 
 /// Streams the body of `index` through `search`, and returns the file's entry if the index lists it.
-async fn find(
+async fn find_entry(
     index: ProxyResponse,
     mut search: Box<dyn Search>,
 ) -> Result<Option<Entry>, ProxyError> {

@@ -21,11 +21,13 @@ use straightway_caching::Forward;
 use straightway_mirrors::{Class, Client, Form, Origin, Preset};
 
 use self::passed::PassedVisit;
-use self::response::{as_client, finish, joined, opens, own_answer, set_body};
+use self::response::{
+    as_client, finish, grants_access, join_name_and_body, local_response, set_body,
+};
 use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
-use super::hot::{AnswerBasis, MAX_MADE_BYTES, MirrorHit};
-use super::keys::{self, only};
+use super::hot::{AnswerBasis, MAX_GENERATED_PAGE_BYTES, MirrorHit};
+use super::keys::{self, select_headers};
 use super::public_links::use_public_links_now;
 use super::pulls::Pull;
 use super::reader::OwnReader;
@@ -38,9 +40,12 @@ use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, COMPARED, LENGTH, MirrorRequest, MirrorStep, ONLY_VERIFIED, name_opens, set,
+    BodyName, COMPARED_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER,
+    name_grants_access, set_header,
 };
-use crate::route::{CENTRE_PROBE, LocatedResource, MIRROR_URL, MirrorRouting, spelling};
+use crate::route::{
+    CENTRE_PROBE_PATH, LocatedResource, MIRROR_URL_HEADER, MirrorRouting, spelling,
+};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
@@ -48,8 +53,9 @@ use crate::upstream::{FromBackup, OriginError, StatusClass};
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The range and conditional headers that are applied to a shared body. Date conditions are excluded, because a body shared by several URLs
 /// has no meaningful modification date.
-const BY_TAG: [&str; 3] = ["range", "if-range", "if-none-match"];
-const BY_DATE: [&str; 3] = ["if-match", "if-modified-since", "if-unmodified-since"];
+const RANGE_AND_ETAG_HEADERS: [&str; 3] = ["range", "if-range", "if-none-match"];
+const OTHER_CONDITIONAL_HEADERS: [&str; 3] =
+    ["if-match", "if-modified-since", "if-unmodified-since"];
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
@@ -73,10 +79,12 @@ impl MirrorService {
         let before = self.node_counters();
         let mut response = self.get(request, preset, StepSource::Cache).await?;
         if let Some(before) = before {
-            if request.client.public_url.is_some() && AnswerBasis::of(&mut response).is_some() {
-                Box::pin(use_public_links_now(&mut response, request, MAX_MADE_BYTES)).await?;
+            if request.client.public_url.is_some() && AnswerBasis::get_mut(&mut response).is_some()
+            {
+                Box::pin(use_public_links_now(&mut response, request, MAX_GENERATED_PAGE_BYTES))
+                    .await?;
             }
-            self.note_hot(request, before, &mut response);
+            self.insert_hot(request, before, &mut response);
         }
         Ok(response)
     }
@@ -127,14 +135,14 @@ impl MirrorService {
                         return Ok(finish(request, preset, file));
                     }
                     let answer = preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
-                    return Ok(own_answer(request, preset, answer, Reason::OwnAnswer));
+                    return Ok(local_response(request, preset, answer, Reason::OwnAnswer));
                 }
             };
             if !request.client.is_member
                 && let Some(ties) = preset.ties(&located.place.path)
             {
                 if matches!(source, StepSource::Cache) {
-                    return self.visit_tied(request, preset, located, ties).await;
+                    return self.visit_with_index(request, preset, located, ties).await;
                 }
                 self.add_known_listing(request, &mut located, &ties);
             }
@@ -154,14 +162,23 @@ impl MirrorService {
             None,
             Origin { host: "", path: "" },
         );
-        let selection = only(&client.headers, [BY_TAG, BY_DATE].as_flattened());
-        let file = RecordReader::of(reader, &place).await?.moved_file(&place, selection).await?;
-        let pull = Pull::of(client, client.preset()?, &place, &file.head);
-        self.count(pull.as_ref(), client, source);
+        let selection = select_headers(
+            &client.headers,
+            [RANGE_AND_ETAG_HEADERS, OTHER_CONDITIONAL_HEADERS].as_flattened(),
+        );
+        let file =
+            RecordReader::load(reader, &place).await?.serve_moved_file(&place, selection).await?;
+        let pull = Pull::from_response(client, client.preset()?, &place, &file.head);
+        self.count_unless_dry_run(pull.as_ref(), client, source);
         Some(file)
     }
 
-    fn count(&self, pull: Option<&Pull>, client: &ProxyRequest, source: &StepSource) {
+    fn count_unless_dry_run(
+        &self,
+        pull: Option<&Pull>,
+        client: &ProxyRequest,
+        source: &StepSource,
+    ) {
         if let Some(pull) = pull.filter(|_| !matches!(source, StepSource::DryRun(_))) {
             self.pulls.count(pull, client.client.address);
         }
@@ -177,18 +194,19 @@ impl MirrorService {
     ) -> Answer {
         let (visit, of_member) = MirrorVisit::new(self, request, preset, located, source);
         if let Some(step) = of_member {
-            return visit.for_member(step).await;
+            return visit.answer_member(step).await;
         }
         if visit.warms_for_any_host() {
             return Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?));
         }
         let mut response = finish(request, preset, visit.answer().await?);
-        let pull = Pull::of(request, preset, &visit.mirrored.located.place, &response.head);
-        visit.count(pull.as_ref());
+        let pull =
+            Pull::from_response(request, preset, &visit.mirrored.located.place, &response.head);
+        visit.count_pull(pull.as_ref());
         if request.route.settings.offline {
-            AnswerBasis::derive(&mut response);
+            AnswerBasis::mark_derived(&mut response);
         }
-        AnswerBasis::settle(&mut response, pull);
+        AnswerBasis::attach(&mut response, pull);
         Ok(response)
     }
 }
@@ -202,18 +220,18 @@ pub(crate) fn answer_without_origin(
     let preset = request.preset()?;
     let node = request.node_url();
     let client = as_client(request, &node);
-    if client.path == CENTRE_PROBE {
+    if client.path == CENTRE_PROBE_PATH {
         let mut answer = Response::new(String::new());
         let url = format!("{}{}", request.public_url(), request.route.settings.path);
-        set(answer.headers_mut(), MIRROR_URL, url);
+        set_header(answer.headers_mut(), MIRROR_URL_HEADER, url);
         forbid_storing(answer.headers_mut());
-        return Some(own_answer(request, preset, answer, Reason::OwnAnswer));
+        return Some(local_response(request, preset, answer, Reason::OwnAnswer));
     }
     if let Some(answer) = preset.answer(&Client { path: &spelling::path(client.path), ..client }) {
-        return Some(own_answer(request, preset, answer, Reason::OwnAnswer));
+        return Some(local_response(request, preset, answer, Reason::OwnAnswer));
     }
     let why = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
-    Some(own_answer(request, preset, preset.refusal(client.path, &why), Reason::Denied))
+    Some(local_response(request, preset, preset.refusal(client.path, &why), Reason::Denied))
 }
 
 impl<'a> MirrorVisit<'a> {
@@ -226,8 +244,10 @@ impl<'a> MirrorVisit<'a> {
         mut located: LocatedResource,
         source: StepSource,
     ) -> (Self, Option<MirrorStep>) {
-        let of_member =
-            client.client.is_member.then(|| MirrorStep::of_member(&client.headers, &mut located));
+        let of_member = client
+            .client
+            .is_member
+            .then(|| MirrorStep::from_member_headers(&client.headers, &mut located));
         let is_at_origin = located.elsewhere.as_ref().is_none_or(|url| client.route.is_origin(url));
         // The index that has to link to a file may need them too.
         let mut credentials = preset
@@ -245,25 +265,25 @@ impl<'a> MirrorVisit<'a> {
         (Self { mirrors, client, mirrored, source }, of_member.flatten())
     }
 
-    fn count(&self, pull: Option<&Pull>) {
-        self.mirrors.count(pull, self.client, &self.source);
+    fn count_pull(&self, pull: Option<&Pull>) {
+        self.mirrors.count_unless_dry_run(pull, self.client, &self.source);
     }
 
     /// Runs a single cache request for another cluster member. That member assembles the client's response.
-    async fn for_member(&self, step: MirrorStep) -> Answer {
-        let mut fields = self.selection(&step);
-        fields.extend(only(&self.client.headers, &["cache-control"]));
+    async fn answer_member(&self, step: MirrorStep) -> Answer {
+        let mut fields = self.range_and_conditions(&step);
+        fields.extend(select_headers(&self.client.headers, &["cache-control"]));
         let mirrored = MirrorRequest { step, ..self.mirrored.clone() };
         let mut request = self.step_request(mirrored, fields);
         request.stripe = self.client.stripe;
-        request.needs_verified = self.client.headers.contains_key(ONLY_VERIFIED);
+        request.needs_verified = self.client.headers.contains_key(ONLY_VERIFIED_HEADER);
         self.get(&Arc::new(request)).await
     }
 
     async fn run(&self) -> Answer {
-        let (step, first) = self.first().await?;
+        let (step, first) = self.run_first_step().await?;
         let mut response = match step {
-            MirrorStep::Name => self.by_name(first).await?,
+            MirrorStep::Name => self.fetch_named_body(first).await?,
             _ => first,
         };
         // A newer file for everybody would take the place of its name, without any change of that.
@@ -272,7 +292,7 @@ impl<'a> MirrorVisit<'a> {
             && resource.class == Class::Revalidate
             && self.mirrored.credentials.is_none()
         {
-            AnswerBasis::forget(&mut response);
+            AnswerBasis::prevent_reuse(&mut response);
         }
         let fields = response.head.headers_mut();
         if matches!(self.mirrored.form(), Form::Document(_)) {
@@ -310,10 +330,10 @@ impl<'a> MirrorVisit<'a> {
 
     /// Makes the first cache request, and returns its kind and its response. A cached anonymous response is used instead if the resource is
     /// immutable or the origin fails.
-    async fn first(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
+    async fn run_first_step(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let (first_step, anonymous) = self.first_steps();
         if let Some(anonymous) = anonymous.as_ref().filter(|_| self.prefers_anonymous())
-            && let Some(response) = self.stored(anonymous.clone(), false).await
+            && let Some(response) = self.find_stored(anonymous.clone(), false).await
             && is_found(&response)
         {
             return Ok((anonymous.step.clone(), response));
@@ -324,17 +344,17 @@ impl<'a> MirrorVisit<'a> {
         {
             return Ok((MirrorStep::Name, named));
         }
-        self.get_in_time(first_step, anonymous).await
+        self.get_or_stale(first_step, anonymous).await
     }
 
     /// Completes the response from `named`, a name entry (a bodiless response that points to a shared body), by fetching that body.
-    async fn by_name(&self, mut named: ProxyResponse) -> Answer {
+    async fn fetch_named_body(&self, mut named: ProxyResponse) -> Answer {
         if named.result.reason == Some(Reason::OriginError) {
-            Box::pin(self.take_complete_version(named.head.headers_mut())).await;
+            Box::pin(self.use_complete_version(named.head.headers_mut())).await;
         }
         let mut is_confirmed = false;
         loop {
-            if let Some(redirect) = self.to_bound_version(&named) {
+            if let Some(redirect) = self.redirect_to_seen_version(&named) {
                 return Ok(redirect);
             }
             if named.head.status() != StatusCode::OK {
@@ -343,20 +363,20 @@ impl<'a> MirrorVisit<'a> {
             if self.client.method == Method::HEAD {
                 let fields = named.head.headers_mut();
                 fields.remove(CONTENT_LENGTH);
-                let mut len = fields.remove(LENGTH);
+                let mut len = fields.remove(LENGTH_HEADER);
                 // Some clients refuse a file without a length, which the origin may not state.
                 if len.is_none() {
                     let body = Box::pin(self.stored_body_of(fields)).await;
                     len = body.and_then(|body| body.head.headers().get(CONTENT_LENGTH).cloned());
-                    AnswerBasis::forget(&mut named);
+                    AnswerBasis::prevent_reuse(&mut named);
                 }
                 named.head.headers_mut().extend(len.map(|len| (CONTENT_LENGTH, len)));
                 return Ok(named);
             }
-            let Some(name) = BodyName::of(named.head.headers()) else {
-                return self.without_shared_body().await;
+            let Some(name) = BodyName::from_headers(named.head.headers()) else {
+                return self.fetch_unshared().await;
             };
-            if !self.expects(&name) {
+            if !self.satisfies_if_match(&name) {
                 *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
                 return Ok(named);
             }
@@ -366,15 +386,15 @@ impl<'a> MirrorVisit<'a> {
                 && let Some(whole) =
                     Box::pin(self.public_body(&request, named.head.headers())).await
             {
-                return Ok(joined(named, whole));
+                return Ok(join_name_and_body(named, whole));
             }
             let body = self.get(&request).await?;
-            if !opens(&named.head, &body.head) {
+            if !grants_access(&named.head, &body.head) {
                 drop(body);
-                return self.without_shared_body().await;
+                return self.fetch_unshared().await;
             }
             if !is_outdated(&body) {
-                return Ok(joined(named, body));
+                return Ok(join_name_and_body(named, body));
             }
             if std::mem::replace(&mut is_confirmed, true) {
                 let is_changing = body.head.status() == StatusCode::CONFLICT;
@@ -385,9 +405,9 @@ impl<'a> MirrorVisit<'a> {
     }
 
     /// Requests the headers and the body as one cache entry. Used when the origin's headers do not identify a body that could be shared.
-    async fn without_shared_body(&self) -> Answer {
-        let (_, mut whole) = self.get_in_time(MirrorStep::Whole, None).await?;
-        AnswerBasis::forget(&mut whole);
+    async fn fetch_unshared(&self) -> Answer {
+        let (_, mut whole) = self.get_or_stale(MirrorStep::Whole, None).await?;
+        AnswerBasis::prevent_reuse(&mut whole);
         Ok(whole)
     }
 
@@ -403,7 +423,7 @@ impl<'a> MirrorVisit<'a> {
     }
 
     /// Redirects the client to the version that its earlier `HEAD` request saw, if `named` now refers to a different version.
-    fn to_bound_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
+    fn redirect_to_seen_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
         let preset = self.client.preset()?;
         let client = as_client(self.client, "");
         let current = || preset.versioned_path(client.path, named.head.headers());
@@ -417,7 +437,7 @@ impl<'a> MirrorVisit<'a> {
         Some(response)
     }
 
-    fn expects(&self, name: &BodyName) -> bool {
+    fn satisfies_if_match(&self, name: &BodyName) -> bool {
         let lines = self.client.headers.get_all(IF_MATCH);
         let mut tags =
             lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).peekable();
@@ -427,7 +447,7 @@ impl<'a> MirrorVisit<'a> {
 
     /// Sends the cache request for `step`, and falls back to a stale response if the origin times out or fails. Tries the client's own
     /// cached response first, then the response for `anonymous`. After a timeout, the origin request continues in the background.
-    async fn get_in_time(
+    async fn get_or_stale(
         &self,
         step: MirrorStep,
         anonymous: Option<MirrorRequest>,
@@ -436,7 +456,7 @@ impl<'a> MirrorVisit<'a> {
         let mut getting = Box::pin(self.source.clone().get(self.mirrors.cache.clone(), request));
         let answer = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, getting.as_mut()).await {
             Ok(answer) => answer,
-            Err(_) => match Box::pin(self.last_good(Some(&step), anonymous.as_ref())).await {
+            Err(_) => match Box::pin(self.find_last_good(Some(&step), anonymous.as_ref())).await {
                 None => getting.await,
                 Some(stored) => {
                     self.mirrors.bodies.background.spawn(async move { drop(getting.await) });
@@ -445,8 +465,8 @@ impl<'a> MirrorVisit<'a> {
             },
         };
         if anonymous.is_some()
-            && answer.as_ref().map_or(true, has_failed)
-            && let Some(stored) = Box::pin(self.last_good(None, anonymous.as_ref())).await
+            && answer.as_ref().map_or(true, indicates_outage)
+            && let Some(stored) = Box::pin(self.find_last_good(None, anonymous.as_ref())).await
         {
             return Ok(stored);
         }
@@ -455,34 +475,35 @@ impl<'a> MirrorVisit<'a> {
 
     /// Finds a cached, possibly stale response to serve during an outage. Tries `client_step` with the client's credentials, then
     /// `anonymous`. Also returns the kind of request that matched.
-    async fn last_good(
+    async fn find_last_good(
         &self,
         client_step: Option<&MirrorStep>,
         anonymous: Option<&MirrorRequest>,
     ) -> Option<(MirrorStep, ProxyResponse)> {
         if let Some(step) = client_step
             && let Some(response) = self
-                .stored(MirrorRequest { step: step.clone(), ..self.mirrored.clone() }, true)
+                .find_stored(MirrorRequest { step: step.clone(), ..self.mirrored.clone() }, true)
                 .await
         {
             return Some((step.clone(), response));
         }
-        let response = self.stored(anonymous?.clone(), true).await?;
-        let holds = self.mirrored.credentials.is_none() || substitutes::is_for_everybody(&response);
+        let response = self.find_stored(anonymous?.clone(), true).await?;
+        let holds =
+            self.mirrored.credentials.is_none() || substitutes::is_valid_for_all_clients(&response);
         holds.then_some((anonymous?.step.clone(), response))
     }
 
     /// Returns the cached body that the headers in `named` identify, if they grant access to it.
     async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
-        let step = MirrorStep::Body(BodyName::of(named)?);
-        let body = self.stored(MirrorRequest { step, ..self.mirrored.clone() }, false).await?;
-        name_opens(named, body.head.headers()).then_some(body)
+        let step = MirrorStep::Body(BodyName::from_headers(named)?);
+        let body = self.find_stored(MirrorRequest { step, ..self.mirrored.clone() }, false).await?;
+        name_grants_access(named, body.head.headers()).then_some(body)
     }
 
     /// Replaces `named` with the previous file version's headers, if only that version's body is cached. Used during an outage, for both
     /// `HEAD` and `GET`.
-    async fn take_complete_version(&self, named: &mut HeaderMap) {
-        if let Some(former) = former::restored(named)
+    async fn use_complete_version(&self, named: &mut HeaderMap) {
+        if let Some(former) = former::extract_headers(named)
             && self.stored_body_of(named).await.is_none()
             && self.stored_body_of(&former).await.is_some()
         {
@@ -491,14 +512,18 @@ impl<'a> MirrorVisit<'a> {
     }
 
     /// Looks up `mirrored` in the cache without contacting the origin.
-    async fn stored(&self, mirrored: MirrorRequest, may_be_stale: bool) -> Option<ProxyResponse> {
+    async fn find_stored(
+        &self,
+        mirrored: MirrorRequest,
+        may_be_stale: bool,
+    ) -> Option<ProxyResponse> {
         let seconds = stale_seconds(self.client.policy());
         let stale = if may_be_stale { format!(", max-stale={seconds}") } else { String::new() };
-        let mut fields = self.selection(&mirrored.step);
+        let mut fields = self.range_and_conditions(&mirrored.step);
         fields.insert(CACHE_CONTROL, format!("only-if-cached{stale}").try_into().ok()?);
         let mut response = self.get(&self.request_with(mirrored, fields)).await.ok()?;
         if may_be_stale && response.result.served == Served::Hit {
-            response.restate(Served::Stale, Reason::OriginError);
+            response.override_result(Served::Stale, Reason::OriginError);
         }
         // Another member says with 504 that it has none.
         (!is_outage(response.head.status())).then_some(response)
@@ -513,7 +538,7 @@ impl<'a> MirrorVisit<'a> {
         step: MirrorStep,
         directive: Option<&'static str>,
     ) -> Arc<ProxyRequest> {
-        let mut fields = self.selection(&step);
+        let mut fields = self.range_and_conditions(&step);
         fields.extend(
             directive.map(|directive| (CACHE_CONTROL, HeaderValue::from_static(directive))),
         );
@@ -533,17 +558,20 @@ impl<'a> MirrorVisit<'a> {
         let is_name = matches!(mirrored.step, MirrorStep::Name);
         let method = if is_name { Method::GET } else { self.client.method.clone() };
         let at = self.client.original.path_and_query.clone();
-        keys::request(self.mirrors, self.client, at, mirrored, method, fields)
+        keys::build_request(self.mirrors, self.client, at, mirrored, method, fields)
     }
 
     /// Returns the client's range and conditional headers that apply to a cache request of the kind `step`.
-    pub(super) fn selection(&self, step: &MirrorStep) -> HeaderMap {
+    pub(super) fn range_and_conditions(&self, step: &MirrorStep) -> HeaderMap {
         let located = &self.mirrored.located;
         let sent = &self.client.headers;
         let mut fields = match step {
             MirrorStep::Name => return HeaderMap::new(),
-            MirrorStep::Body(_) => only(sent, &BY_TAG),
-            MirrorStep::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
+            MirrorStep::Body(_) => select_headers(sent, &RANGE_AND_ETAG_HEADERS),
+            MirrorStep::Whole => select_headers(
+                sent,
+                [RANGE_AND_ETAG_HEADERS, OTHER_CONDITIONAL_HEADERS].as_flattened(),
+            ),
         };
         self.client.map_public_conditions(&mut fields);
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
@@ -552,7 +580,7 @@ impl<'a> MirrorVisit<'a> {
             && matches!(step, MirrorStep::Body(BodyName { digest: Some(_), len: Some(_), .. }));
         let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
             (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
-                && !sent.contains_key(COMPARED)
+                && !sent.contains_key(COMPARED_HEADER)
                 && !is_checked
                 && (was_wrong(&located.target.key)
                     || step.digest().is_some_and(|digest| was_wrong(&digest.to_string())))
@@ -573,11 +601,14 @@ pub(super) fn locate(request: &ProxyRequest) -> MirrorRouting {
 /// Whether the status is below 400, or blames the request itself (such as 412 or 416). False for a missing resource, denied access or an
 /// outage.
 fn is_found(response: &ProxyResponse) -> bool {
-    matches!(StatusClass::of(response.head.status()), StatusClass::Found | StatusClass::BadRequest)
+    matches!(
+        StatusClass::from_status(response.head.status()),
+        StatusClass::Found | StatusClass::BadRequest
+    )
 }
 
 /// Whether `response` indicates an outage: the origins are failing, or only a backup origin responded and it did not deliver the file.
-fn has_failed(response: &ProxyResponse) -> bool {
+fn indicates_outage(response: &ProxyResponse) -> bool {
     is_outage(response.head.status())
         || !is_found(response) && response.head.extensions().get::<FromBackup>().is_some()
 }
@@ -586,5 +617,5 @@ fn has_failed(response: &ProxyResponse) -> bool {
 fn is_outdated(body: &ProxyResponse) -> bool {
     let status = body.head.status();
     status == StatusCode::CONFLICT
-        || matches!(StatusClass::of(status), StatusClass::Missing | StatusClass::Denied)
+        || matches!(StatusClass::from_status(status), StatusClass::Missing | StatusClass::Denied)
 }

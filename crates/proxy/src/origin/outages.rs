@@ -6,11 +6,11 @@ use crate::upstream::counters::OriginStats;
 
 /// How long an outage is reported for a server that may never be contacted again, such as a redirect target or the backup of a healthy
 /// origin.
-const ASIDE_OUTAGE: Duration = Duration::from_mins(5);
+const IDLE_OUTAGE_LIFETIME: Duration = Duration::from_mins(5);
 
 /// Clears the outages that no longer affect any route. Flags each remaining outage that affects a mirror, or that leaves a non-mirror route
 /// without a working origin.
-pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
+pub(crate) fn classify_outages(routes: &Routes, servers: &mut [OriginStats]) {
     let failing = servers.iter().filter(|server| server.outage.is_some());
     let failing: Vec<String> = failing.map(|server| server.origin.clone()).collect();
     if failing.is_empty() {
@@ -18,7 +18,7 @@ pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
     }
     let online = routes.iter().map(|route| &route.settings).filter(|route| !route.offline);
     let origins: Vec<(Vec<String>, bool)> =
-        online.map(|route| (names(route).collect(), route.mirror.is_some())).collect();
+        online.map(|route| (origin_names(route).collect(), route.mirror.is_some())).collect();
     for server in servers {
         let Some(outage) = &mut server.outage else { continue };
         let asking = || origins.iter().filter(|(of_route, _)| of_route.contains(&server.origin));
@@ -31,7 +31,7 @@ pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
             earlier.all(|origin| failing.contains(origin))
         });
         let is_aside = asking().next().is_some() || server.is_linked && !origins.is_empty();
-        if !(is_next || is_aside && outage.age < ASIDE_OUTAGE) {
+        if !(is_next || is_aside && outage.age < IDLE_OUTAGE_LIFETIME) {
             server.outage = None;
         }
     }
@@ -39,11 +39,11 @@ pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
 
 /// Whether all origins of a route are failing.
 pub(crate) fn are_all_failing(route: &RouteSettings, servers: &[OriginStats]) -> bool {
-    names(route)
+    origin_names(route)
         .all(|name| servers.iter().any(|server| server.origin == name && server.outage.is_some()))
 }
 
-fn names(route: &RouteSettings) -> impl Iterator<Item = String> {
+fn origin_names(route: &RouteSettings) -> impl Iterator<Item = String> {
     route.origins.iter().map(OriginAddress::name_in_statistics)
 }
 
@@ -82,7 +82,7 @@ mod tests {
             });
             let origin = origin.to_owned();
             let mut servers = [OriginStats { origin, outage, is_linked, ..OriginStats::default() }];
-            judge(&routes, &mut servers);
+            classify_outages(&routes, &mut servers);
             let found = servers[0].outage.map(|outage| outage.stops_route);
             assert_eq!(found, stops_route, "{}", servers[0].origin);
         }

@@ -22,7 +22,7 @@ use super::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 use crate::bounded_table::BoundedTable;
 use crate::clock::now_ms;
 use crate::redact::redacted;
-use crate::request::stripe::OPTIONAL;
+use crate::request::stripe::OPTIONAL_HEADER;
 use crate::route::{OriginAddress, Route, RouteSettings};
 use crate::upstream::{MemberIdentity, OriginBody, OriginClient, RequestBody};
 
@@ -31,17 +31,17 @@ use crate::upstream::{MemberIdentity, OriginBody, OriginClient, RequestBody};
 pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
 /// The response header with the Raft log index that a member had applied before its cache lookup. The receiver uses it to detect missed
 /// purges.
-const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
+const APPLIED_INDEX_HEADER: HeaderName = HeaderName::from_static("straightway-applied");
 /// Extra response timeout for a request to another member, which may itself be waiting for the origin.
-const MARGIN: Duration = Duration::from_secs(5);
+const MEMBER_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// The interval at which a pending request to another member checks whether that member still owns the key.
-const OWNER_CHECK: Duration = Duration::from_millis(500);
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a majority to confirm that this member is up to date and may serve from its cache.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the first requests to a member wait for the cluster connection to that member.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
-const CONNECTION_CHECK: Duration = Duration::from_millis(20);
+const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a client's request waits for the other members to remove a response. It exceeds the time for which a partitioned member may
 /// keep serving.
@@ -50,7 +50,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// proposed at once.
 const MAX_REMOVALS: usize = 16 * 1024;
 /// Pause between two attempts to remove a response.
-const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
+const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a member may take to answer [`ProxyCall::Stripes`]. The origin's response is left unread meanwhile.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,16 +60,16 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for a call that another member answers from memory while a client is waiting.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of a key's previous owners that are queried on a cache miss.
 const MAX_FORMER_OWNERS: usize = 3;
 /// After this many consecutive cache misses that no previous owner of the key could serve, previous owners are no longer queried on every
 /// miss. By then, either the responses have migrated or the membership never changed.
-const MAX_ASKED_IN_VAIN: u64 = 256;
-/// After [`MAX_ASKED_IN_VAIN`] unsuccessful lookups, a key's previous owners are queried on only one in this many cache misses. Queries
-/// never stop entirely, because other members may have cached responses during a partition that this member did not notice.
-const ASKED_ONE_IN: u64 = 64;
+const MAX_FORMER_OWNER_MISSES: u64 = 256;
+/// After [`MAX_FORMER_OWNER_MISSES`] unsuccessful lookups, a key's previous owners are queried on only one in this many cache misses.
+/// Queries never stop entirely, because other members may have cached responses during a partition that this member did not notice.
+const MISSES_PER_OWNER_QUERY: u64 = 64;
 
 /// The response to [`ProxyCall::Stripes`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ impl Peers {
     }
 
     /// Whether this member knows that it lacks a majority. Does not wait.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub(crate) fn lacks_majority(&self) -> bool {
         self.cluster.ready(MAJORITY_TIMEOUT).now_or_never() == Some(false)
     }
 
@@ -134,7 +134,7 @@ impl Peers {
     /// Returns the ID of the member that owns `key`, and a route to that member. Returns `None` if the local member owns the key, or if the
     /// owner has no usable address.
     pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
-        way_to(&self.cluster.keeper(key)?, route)
+        route_to(&self.cluster.keeper(key)?, route)
     }
 
     /// Whether `members` form a majority of the Raft voters, in both sets of a joint configuration. `None` stands for the local member.
@@ -150,13 +150,13 @@ impl Peers {
     }
 
     /// Whether any cluster member is unreachable.
-    pub(crate) fn lacks_member(&self) -> bool {
+    pub(crate) fn has_unreachable_member(&self) -> bool {
         self.cluster.lacks_member()
     }
 
     /// Returns the ID of each other reachable member, with a route to it.
-    pub(crate) fn others(&self, route: &RouteSettings) -> Vec<(u64, Route)> {
-        self.cluster.others().iter().filter_map(|member| way_to(member, route)).collect()
+    pub(crate) fn other_members(&self, route: &RouteSettings) -> Vec<(u64, Route)> {
+        self.cluster.others().iter().filter_map(|member| route_to(member, route)).collect()
     }
 
     /// Returns the IDs of the other reachable members.
@@ -165,16 +165,16 @@ impl Peers {
     }
 
     /// Sends an RPC to a member and returns the result. Returns `None` if the member does not respond in time or does not support the call.
-    pub(crate) async fn ask(&self, member: u64, call: ProxyCall) -> Option<Value> {
-        self.meet(member).await;
-        self.cluster.ask(member, call, QUESTION_TIMEOUT).await
+    pub(crate) async fn call_member(&self, member: u64, call: ProxyCall) -> Option<Value> {
+        self.wait_for_connection(member).await;
+        self.cluster.ask(member, call, CALL_TIMEOUT).await
     }
 
     /// Returns the members that may have owned `key` before the local member, most recent first. Usually empty once such queries have
     /// stopped finding responses.
     pub(crate) fn former_owners(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
         let misses = self.misses_in_vain.fetch_add(1, Ordering::Relaxed);
-        if misses >= MAX_ASKED_IN_VAIN && !misses.is_multiple_of(ASKED_ONE_IN) {
+        if misses >= MAX_FORMER_OWNER_MISSES && !misses.is_multiple_of(MISSES_PER_OWNER_QUERY) {
             return Vec::new();
         }
         // A member was never the owner if one that has joined before it ranks higher.
@@ -184,7 +184,11 @@ impl Peers {
             earliest = earliest.min(member.joined);
             earliest == member.joined
         });
-        members.iter().take(MAX_FORMER_OWNERS).filter_map(|member| way_to(member, route)).collect()
+        members
+            .iter()
+            .take(MAX_FORMER_OWNERS)
+            .filter_map(|member| route_to(member, route))
+            .collect()
     }
 
     /// Returns the ID of, and a route to, each other member that may store `key` as a replica holder or previous owner. The most likely
@@ -193,11 +197,11 @@ impl Peers {
         let ranked = self.cluster.ranking(key).into_iter().enumerate();
         let likely = ranked
             .filter(|(at, member)| *at <= MAX_FORMER_OWNERS || self.cluster.is_lasting(member.id));
-        likely.filter_map(|(_, member)| way_to(&member, route)).collect()
+        likely.filter_map(|(_, member)| route_to(&member, route)).collect()
     }
 
     /// Sends `call` to the other members that may hold replicas, and waits up to `REMOVAL_TIMEOUT` for their replies.
-    pub(crate) async fn tell_holders(&self, call: ProxyCall) {
+    pub(crate) async fn notify_holders(&self, call: ProxyCall) {
         let mut others = self.cluster.others();
         others.retain(|member| self.cluster.is_lasting(member.id));
         join_all(
@@ -207,14 +211,14 @@ impl Peers {
     }
 
     /// Records that a key's previous owner supplied a response, so that previous owners are queried on later misses too.
-    pub(crate) fn note_taken_over(&self) {
+    pub(crate) fn record_former_owner_hit(&self) {
         self.misses_in_vain.store(0, Ordering::Relaxed);
     }
 
     /// Returns the number of reachable members, and the smallest space in bytes that any other member offers for one body. Returns `None`
     /// if there are no other members, or if any does not accept slices of `slice_len` bytes.
-    pub(crate) async fn room(&self, slice_len: u64) -> Option<(u64, u64)> {
-        let offers = self.offers().await;
+    pub(crate) async fn stripe_capacity(&self, slice_len: u64) -> Option<(u64, u64)> {
+        let offers = self.collect_offers().await;
         let members = offers.len() as u64 + 1;
         let room = |offer: Option<StripeOffer>| {
             offer.filter(|offer| offer.slice_len == slice_len).map(|offer| offer.room_bytes)
@@ -225,7 +229,7 @@ impl Peers {
     }
 
     /// Asks every other reachable member for its [`StripeOffer`]. An element is `None` if that member made no offer in time.
-    pub(crate) async fn offers(&self) -> Vec<Option<StripeOffer>> {
+    pub(crate) async fn collect_offers(&self) -> Vec<Option<StripeOffer>> {
         let others = self.cluster.others();
         let asked = others
             .iter()
@@ -245,15 +249,15 @@ impl Peers {
     }
 
     /// Returns the name of the member `id` and a route to it, or `None` if that member is unreachable.
-    pub(crate) fn name_and_way(&self, id: u64, route: &RouteSettings) -> Option<(String, Route)> {
+    pub(crate) fn name_and_route(&self, id: u64, route: &RouteSettings) -> Option<(String, Route)> {
         let member = self.cluster.others().into_iter().find(|member| member.id == id)?;
-        let (_, way) = way_to(&member, route)?;
+        let (_, way) = route_to(&member, route)?;
         Some((member.name, way))
     }
 
     /// Whether members have reserved space for the slices of the body with this cache key prefix. Space is reserved for bodies that are
     /// protected from eviction, either permanently (kept) or temporarily (leased).
-    pub(crate) fn has_room_for_slices(&self, stem: &str) -> bool {
+    pub(crate) fn has_slice_reservation(&self, stem: &str) -> bool {
         self.cluster.has_room_for_slices(stem)
     }
 
@@ -268,23 +272,23 @@ impl Peers {
 
     /// Waits until `owner` no longer owns `key`. This lets a request to a frozen or powered-off member, which never closes its connections,
     /// be abandoned before the origin timeout.
-    pub(crate) async fn owner_replaced(&self, key: &str, owner: u64) {
+    pub(crate) async fn wait_for_owner_change(&self, key: &str, owner: u64) {
         loop {
             // Before the check, so that a former owner can finish a transfer as long as it keeps sending.
-            sleep(OWNER_CHECK).await;
+            sleep(OWNER_CHECK_INTERVAL).await;
             if self.cluster.keeper(key).is_none_or(|now| now.id != owner) {
                 return;
             }
         }
     }
 
-    /// Waits for the first cluster connection to `member`. Heartbeats can arrive before the connection exists, but [`Self::mark`] needs the
-    /// connection to authenticate a request.
-    pub(crate) async fn meet(&self, member: u64) {
+    /// Waits for the first cluster connection to `member`. Heartbeats can arrive before the connection exists, but
+    /// [`Self::authenticate_to`] needs the connection to authenticate a request.
+    pub(crate) async fn wait_for_connection(&self, member: u64) {
         if self.met.get(member).is_none() {
             let connected = async {
                 while self.cluster.proof_for(member).is_none() {
-                    sleep(CONNECTION_CHECK).await;
+                    sleep(CONNECTION_POLL_INTERVAL).await;
                 }
             };
             drop(Box::pin(timeout(CONNECTION_TIMEOUT, connected)).await);
@@ -295,9 +299,9 @@ impl Peers {
     /// Adds the header that authenticates this node to the member `owner`. Returns the HTTP client to use, which verifies the identity of
     /// `owner`.
     ///
-    /// Without a valid proof, `owner` treats this node as a client. Its response then lacks [`APPLIED`], and is not used.
+    /// Without a valid proof, `owner` treats this node as a client. Its response then lacks [`APPLIED_INDEX_HEADER`], and is not used.
     #[must_use]
-    pub(crate) fn mark(
+    pub(crate) fn authenticate_to(
         &self,
         client: &OriginClient,
         owner: u64,
@@ -349,7 +353,7 @@ impl Peers {
         let cluster = self.cluster.clone();
         let key = key.to_owned();
         let removal = tokio::spawn(async move {
-            remove(&*cluster, scope, &key).await;
+            purge_with_retries(&*cluster, scope, &key).await;
             drop(place);
         });
         if timeout(REMOVAL_TIMEOUT, removal).await.is_err() {
@@ -363,15 +367,15 @@ impl Peers {
         timeout(REMOVAL_TIMEOUT, self.cluster.purge_softly(prefix)).await.unwrap_or(false)
     }
 
-    /// Returns the [`APPLIED`] header for a response to another member. Must be called before the cache lookup.
-    pub(crate) fn applied(&self) -> (HeaderName, HeaderValue) {
-        (APPLIED, self.cluster.applied().into())
+    /// Returns the [`APPLIED_INDEX_HEADER`] header for a response to another member. Must be called before the cache lookup.
+    pub(crate) fn applied_index_header(&self) -> (HeaderName, HeaderValue) {
+        (APPLIED_INDEX_HEADER, self.cluster.applied().into())
     }
 
-    /// Removes the [`APPLIED`] header from another member's response. Returns true if that member may have missed a purge that was applied
-    /// locally.
+    /// Removes the [`APPLIED_INDEX_HEADER`] header from another member's response. Returns true if that member may have missed a purge that
+    /// was applied locally.
     pub(crate) fn may_be_purged(&self, headers: &mut HeaderMap) -> bool {
-        let applied = headers.remove(APPLIED);
+        let applied = headers.remove(APPLIED_INDEX_HEADER);
         let applied = applied.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         applied.is_none_or(|applied| applied < self.purged.load(Ordering::Acquire))
     }
@@ -404,26 +408,27 @@ pub(crate) async fn ask_stored(
     (member, way): &(u64, Route),
     mut outgoing: Request<RequestBody>,
 ) -> Option<Response<OriginBody>> {
-    members.meet(*member).await;
-    let client = members.mark(client, *member, outgoing.headers_mut());
-    outgoing.headers_mut().insert(OPTIONAL, HeaderValue::from_static("1"));
+    members.wait_for_connection(*member).await;
+    let client = members.authenticate_to(client, *member, outgoing.headers_mut());
+    outgoing.headers_mut().insert(OPTIONAL_HEADER, HeaderValue::from_static("1"));
     let mut response = client.send(way, outgoing).await.ok()?;
     let is_found = response.status().as_u16() < 400 && response.status() != StatusCode::NO_CONTENT;
     (is_found && !members.may_be_purged(response.headers_mut())).then_some(response)
 }
 
 /// Purges a key or prefix on all members, retrying until the purge succeeds or this member stops.
-async fn remove(cluster: &dyn Membership, scope: PurgeScope, key: &str) {
+async fn purge_with_retries(cluster: &dyn Membership, scope: PurgeScope, key: &str) {
     while !cluster.purge(scope, key).await {
-        sleep(REMOVAL_PAUSE).await;
+        sleep(REMOVAL_RETRY_DELAY).await;
     }
 }
 
-fn way_to(member: &PeerMember, route: &RouteSettings) -> Option<(u64, Route)> {
+fn route_to(member: &PeerMember, route: &RouteSettings) -> Option<(u64, Route)> {
     let mut settings = RouteSettings::new(vec![address_of(member)?]);
     // It waits for the origin itself.
-    settings.response_timeout = route.response_timeout + route.connect_timeout + MARGIN;
-    settings.stall_timeout = route.stall_timeout + MARGIN;
+    settings.response_timeout =
+        route.response_timeout + route.connect_timeout + MEMBER_TIMEOUT_MARGIN;
+    settings.stall_timeout = route.stall_timeout + MEMBER_TIMEOUT_MARGIN;
     Some((member.id, Route::new(settings)))
 }
 

@@ -9,11 +9,11 @@ use straightway_caching::{
 
 use super::verdict::AnswerVerdict;
 use crate::checksums::RightSums;
-use crate::extent::part_of;
+use crate::extent::content_range_of;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::VERIFIED;
-use crate::request::stripe::{STRIPED, StripeLayout};
+use crate::request::mirrored::VERIFIED_HEADER;
+use crate::request::stripe::{STRIPE_LAYOUT_HEADER, StripeLayout};
 use crate::store::responses::now;
 use crate::upstream::{OriginBody, SignedIn};
 
@@ -47,13 +47,14 @@ impl OriginResponse {
         let (mut head, body) = response.into_parts();
         remove_hop_by_hop(&mut head.headers);
         // It speaks of the sender's copy, and only a member is believed.
-        let verdict = request.is_step().then(|| head.headers.remove(VERIFIED)).flatten();
+        let verdict =
+            request.is_mirror_step().then(|| head.headers.remove(VERIFIED_HEADER)).flatten();
         let sums = owner.and(verdict).as_ref().and_then(RightSums::parse).map(Box::new);
-        if request.is_step() {
+        if request.is_mirror_step() {
             request.own_fields.take_rate_limits(&mut head.headers);
         }
         request.own_fields.note_cookies(&head.headers);
-        let stripes = head.headers.remove(STRIPED).filter(|_| owner.is_some());
+        let stripes = head.headers.remove(STRIPE_LAYOUT_HEADER).filter(|_| owner.is_some());
         let stripes = stripes.as_ref().and_then(StripeLayout::parse);
         if let Some(stripes) = stripes {
             head.headers.insert(CONTENT_LENGTH, stripes.len.into());
@@ -63,7 +64,7 @@ impl OriginResponse {
 
     /// Whether the response came over a connection authenticated with NTLM or Negotiate. Such a response is private to one client,
     /// regardless of its headers.
-    pub(crate) fn is_signed_in(&self) -> bool {
+    pub(crate) fn has_connection_auth(&self) -> bool {
         self.head.extensions.get::<SignedIn>().is_some()
     }
 
@@ -78,17 +79,17 @@ impl OriginResponse {
 
     /// Decides how this response affects the cached response for `request`.
     pub(crate) fn verdict(&self, request: &ProxyRequest) -> AnswerVerdict {
-        AnswerVerdict::of(request, Ok((self.head.status, &self.head.extensions)))
+        AnswerVerdict::classify(request, Ok((self.head.status, &self.head.extensions)))
     }
 
     /// The range of a 206, and the length of the whole body if that is known.
-    pub(crate) fn extent(&self) -> (Option<ContentRange>, Option<u64>) {
-        let part = part_of(self.head.status, &self.head.headers);
+    pub(crate) fn range_and_total_len(&self) -> (Option<ContentRange>, Option<u64>) {
+        let part = content_range_of(self.head.status, &self.head.headers);
         (part, part.map_or(self.body.size_hint().exact(), |part| Some(part.complete_len())))
     }
 
     /// Returns a cached response's headers, updated with the headers of this 304 or 206.
-    pub(crate) fn update(&self, request: &ProxyRequest, head: &Stored) -> Stored {
+    pub(crate) fn updated_head(&self, request: &ProxyRequest, head: &Stored) -> Stored {
         head.updated(
             request.policy(),
             &request.head(),
@@ -99,7 +100,7 @@ impl OriginResponse {
     }
 
     /// Whether this 304 or 206 may update a cached response. True only if the updated response would be cacheable for `request`.
-    pub(crate) fn may_extend(&self, request: &ProxyRequest, head: &Stored) -> bool {
-        !self.is_signed_in() && request.may_store(&self.update(request, head))
+    pub(crate) fn may_update(&self, request: &ProxyRequest, head: &Stored) -> bool {
+        !self.has_connection_auth() && request.may_store(&self.updated_head(request, head))
     }
 }

@@ -11,21 +11,22 @@ use super::membership::Membership;
 use super::peers::{Peers, ask_stored};
 use super::response::OriginResponse;
 use crate::request::ProxyRequest;
-use crate::request::stripe::{STRIPE, StripeRole};
+use crate::request::stripe::{STRIPE_ROLE_HEADER, StripeRole};
 use crate::route::{Route, RouteSettings};
 use crate::store::responses::now;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{
-    OriginBody, OriginClient, OriginError, RequestBody, fields, keep_refusal_private,
-    make_immutable, no_body,
+    OriginBody, OriginClient, OriginError, RequestBody, fields, make_error_private, make_immutable,
+    no_body,
 };
 
 /// The `Cache-Control` value that asks another member for a cached response of any age.
-const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale=2147483647");
+const ONLY_CACHED_ANY_AGE: HeaderValue =
+    HeaderValue::from_static("only-if-cached, max-stale=2147483647");
 /// The `Cache-Control` value that asks another member for a fresh cached response.
-const FRESH_STORED: HeaderValue = HeaderValue::from_static("only-if-cached");
+const ONLY_CACHED_FRESH: HeaderValue = HeaderValue::from_static("only-if-cached");
 /// How long a member may take to answer a request for a stored response.
-const STORED_TIMEOUT: Duration = Duration::from_secs(3);
+const MEMBER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The lowest layer of the proxy, which sends requests to origins and other members. It does not use the cache.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl OriginService {
     }
 
     /// Applies new routes and TLS settings to each thread's HTTP client, and drops outdated pooled connections.
-    pub(crate) fn prepare(&self, routes: &[RouteSettings], tls: &Arc<rustls::ClientConfig>) {
+    pub(crate) fn reconfigure(&self, routes: &[RouteSettings], tls: &Arc<rustls::ClientConfig>) {
         for client in &self.clients {
             client.prepare(routes, tls);
         }
@@ -84,7 +85,7 @@ impl OriginService {
         let response = match request.origin() {
             Some(origin) => origin.send(request, outgoing.into_parts().0).await?,
             None if request.route.settings.changes_caching() => {
-                Box::pin(self.send_and_change(request, outgoing)).await?
+                Box::pin(self.send_with_route_rules(request, outgoing)).await?
             }
             None => self.client_for(request).send(&request.route, outgoing).await?,
         };
@@ -92,14 +93,14 @@ impl OriginService {
     }
 
     /// Sends a request to the origin, and applies the route's `follow_redirects`, `immutable` and `unkeyed_query` settings to the response.
-    async fn send_and_change(
+    async fn send_with_route_rules(
         &self,
         request: &ProxyRequest,
         outgoing: Request<RequestBody>,
     ) -> Result<http::Response<OriginBody>, OriginError> {
         let client = self.client_for(request);
         let route = &*request.route;
-        if !fields::only_reads(outgoing.method(), outgoing.headers())
+        if !fields::is_read_only(outgoing.method(), outgoing.headers())
             || !outgoing.body().is_end_stream()
         {
             return client.send(route, outgoing).await;
@@ -118,7 +119,7 @@ impl OriginService {
             make_immutable(request.policy(), &request.as_get(), status, headers, now());
         }
         if !route.settings.unkeyed_query.is_empty() {
-            keep_refusal_private(request.policy(), status, headers);
+            make_error_private(request.policy(), status, headers);
         }
         Ok(response)
     }
@@ -134,7 +135,7 @@ impl OriginService {
         // Copied here, because a future that holds a reference to a body could not be sent to another thread.
         let asked = self
             .members_for(request)
-            .map(|members| (members, to_member(request, outgoing, takes_head)));
+            .map(|members| (members, build_member_request(request, outgoing, takes_head)));
         async move {
             let (members, outgoing) = asked?;
             let requested = now();
@@ -160,7 +161,7 @@ impl OriginService {
         let outgoing =
             || request.to_member(&request.to_origin(method.clone(), fields.clone(), no_body()));
         let asked = holders.into_iter().map(|holder| (holder, outgoing())).collect();
-        self.first_stored(request, asked, directive.unwrap_or(ANY_STORED)).await
+        self.find_stored_on_members(request, asked, directive.unwrap_or(ONLY_CACHED_ANY_AGE)).await
     }
 
     /// Asks the key's previous owners, from before this member joined or returned, for a fresh cached response. `outgoing` builds the
@@ -179,17 +180,17 @@ impl OriginService {
         });
         let former =
             members.map(|peers| peers.former_owners(&request.owner_key(), &request.route.settings));
-        let asked = |member| (member, to_member(request, &outgoing(), takes_head));
+        let asked = |member| (member, build_member_request(request, &outgoing(), takes_head));
         let asked = former.into_iter().flatten().map(asked).collect();
         async move {
-            let response = self.first_stored(request, asked, FRESH_STORED).await?;
-            members?.note_taken_over();
+            let response = self.find_stored_on_members(request, asked, ONLY_CACHED_FRESH).await?;
+            members?.record_former_owner_hit();
             Some(response)
         }
     }
 
     /// Asks one member after the other for a stored response.
-    async fn first_stored(
+    async fn find_stored_on_members(
         &self,
         request: &ProxyRequest,
         asked: Vec<((u64, Route), Request<RequestBody>)>,
@@ -201,7 +202,7 @@ impl OriginService {
             outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
             let requested = now();
             let answer = ask_stored(members, client, &member, outgoing);
-            if let Ok(Some(response)) = timeout(STORED_TIMEOUT, answer).await {
+            if let Ok(Some(response)) = timeout(MEMBER_LOOKUP_TIMEOUT, answer).await {
                 let response = OriginResponse::new(request, response, requested, Some(member.0));
                 // The transfer must not end because that member is not the owner.
                 return Some(OriginResponse { owner: None, ..response });
@@ -221,7 +222,7 @@ impl OriginService {
     }
 
     /// The number of network threads.
-    pub(crate) fn threads(&self) -> usize {
+    pub(crate) fn thread_count(&self) -> usize {
         self.clients.len().max(1)
     }
 
@@ -231,7 +232,7 @@ impl OriginService {
 
     /// Awaits `read`, which reads body bytes from the member `owner`. Fails with a timeout if another member takes over the key while the
     /// read is stalled.
-    pub(crate) async fn while_owner<T>(
+    pub(crate) async fn read_from_owner<T>(
         &self,
         request: &ProxyRequest,
         owner: Option<u64>,
@@ -240,7 +241,7 @@ impl OriginService {
         let replaced = async {
             match self.members.as_ref().zip(owner) {
                 Some((members, owner)) => {
-                    Box::pin(members.owner_replaced(&request.owner_key(), owner)).await;
+                    Box::pin(members.wait_for_owner_change(&request.owner_key(), owner)).await;
                 }
                 None => std::future::pending().await,
             }
@@ -253,14 +254,15 @@ impl OriginService {
     }
 }
 
-fn to_member(
+fn build_member_request(
     request: &ProxyRequest,
     outgoing: &Request<RequestBody>,
     takes_head: bool,
 ) -> Request<RequestBody> {
     let mut copy = request.to_member(outgoing);
     if takes_head && !request.stripe.is_slice() {
-        copy.headers_mut().extend(StripeRole::TakesHead.to_value().map(|role| (STRIPE, role)));
+        copy.headers_mut()
+            .extend(StripeRole::TakesHead.to_value().map(|role| (STRIPE_ROLE_HEADER, role)));
     }
     copy
 }
@@ -275,11 +277,11 @@ async fn ask_owner(
 ) -> Option<(http::Response<OriginBody>, u64)> {
     let key = &*request.owner_key();
     let (owner, way) = members.owner(key, &request.route.settings)?;
-    members.meet(owner).await;
-    let client = members.mark(client, owner, outgoing.headers_mut());
+    members.wait_for_connection(owner).await;
+    let client = members.authenticate_to(client, owner, outgoing.headers_mut());
     let sent = tokio::select! {
         sent = client.send(&way, outgoing) => sent,
-        () = members.owner_replaced(key, owner) => Err(OriginError::TimedOut),
+        () = members.wait_for_owner_change(key, owner) => Err(OriginError::TimedOut),
     };
     let failed = |error: &OriginError| tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
     let mut response = sent.inspect_err(failed).ok()?;

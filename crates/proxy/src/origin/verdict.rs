@@ -22,7 +22,7 @@ pub(crate) enum AnswerVerdict {
 impl AnswerVerdict {
     /// Decides how the origin's reply affects the cached response for `request`. `answer` is the reply's status and extensions, or the
     /// error if the request failed.
-    pub(crate) fn of(
+    pub(crate) fn classify(
         request: &ProxyRequest,
         answer: Result<(StatusCode, &Extensions), &OriginError>,
     ) -> Self {
@@ -37,7 +37,7 @@ impl AnswerVerdict {
         let is_backup = || extensions.get::<FromBackup>().is_some();
         let has_login = || request.head().has_credentials();
         let is_head = request.method == Method::HEAD;
-        match StatusClass::of(status) {
+        match StatusClass::from_status(status) {
             StatusClass::Outage => Self::Outage(Failure::Status(status)),
             StatusClass::Missing if is_backup() => Self::Outage(Failure::Unreachable),
             StatusClass::Denied
@@ -50,7 +50,7 @@ impl AnswerVerdict {
             }
             _ if matches!(status.as_u16(), 304 | 412 | 416) => Self::Unrelated,
             // The keys of a mirror hold the credentials, except those of a body that names share.
-            class if request.is_step() => match class {
+            class if request.is_mirror_step() => match class {
                 // A `HEAD` brings no body that could serve in the next outage.
                 StatusClass::Found if !is_head => Self::Successor,
                 _ if request.is_for_shared_body() => Self::Unrelated,
@@ -68,7 +68,7 @@ impl AnswerVerdict {
 /// Whether `status` means that the origin has deleted the content or blocked it for everyone. Kept (eviction-protected) responses are still
 /// served in that case. Returns `false` if the origin may only have rejected this client's credentials or URL signature.
 pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool {
-    match StatusClass::of(status) {
+    match StatusClass::from_status(status) {
         StatusClass::Missing => true,
         StatusClass::Denied => {
             !request.is_personal()
@@ -85,5 +85,5 @@ pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool 
 pub(crate) fn may_be_about_signature(request: &ProxyRequest, status: StatusCode) -> bool {
     !request.route.settings.unkeyed_query.is_empty()
         && !status.is_success()
-        && StatusClass::of(status) != StatusClass::Missing
+        && StatusClass::from_status(status) != StatusClass::Missing
 }

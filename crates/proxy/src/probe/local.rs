@@ -13,7 +13,7 @@ use super::question::{
 use crate::key::{KeyForm, ResponseKey};
 use crate::mirror::keys::body_key;
 use crate::mirror::service::MirrorService;
-use crate::request::mirrored::{DIGEST, LENGTH, parsed};
+use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 use crate::route::{KeyOwners, Route, Routes, place_of};
 
 use crate::store::responses::{ResponseStore, now};
@@ -54,7 +54,7 @@ impl LocalCache {
                 CacheAnswer::Keys {
                     repositories: self.keys(&name, prefixes, *is_for_unkept_names)?,
                     coverage: self.mirrors.pulls.coverage(),
-                    pulls: self.mirrors.pulls.of(&name),
+                    pulls: self.mirrors.pulls.counts_for(&name),
                 }
             }
             CacheQuestion::Probes(probes) => CacheAnswer::Probes(self.probe_all(probes)),
@@ -68,7 +68,7 @@ impl LocalCache {
 
     /// Returns the maximum size of a file that the mirror `route` can cache.
     pub fn max_len(&self, route: &Route) -> u64 {
-        self.mirrors.bodies.max_object_of(route, Some(0))
+        self.mirrors.bodies.route_max_object_bytes(route, Some(0))
     }
 
     fn store(&self) -> &ResponseStore {
@@ -84,11 +84,11 @@ impl LocalCache {
         let mut owners = KeyOwners::new(&self.routes);
         let mut count = 0;
         let mut found: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
-        let word = word_of(name);
+        let word = key_substring_of(name);
         let starts =
-            if prefixes.is_empty() { &self.routes.key_starts_of(name.kind) } else { prefixes };
+            if prefixes.is_empty() { &self.routes.key_prefixes_of(name.kind) } else { prefixes };
         let is_whole = self.store().each_key(starts, |key| {
-            if count > MAX_KEYS || !may_spell(key, word) {
+            if count > MAX_KEYS || !may_contain_word(key, word) {
                 return;
             }
             let parsed @ ResponseKey { url, form, sliced_body: None, .. } = ResponseKey::parse(key)
@@ -151,7 +151,7 @@ impl LocalCache {
             let len = if let Probe::Body { len, .. } = probe { *len } else { None };
             let whole = len.filter(|len| store.has_whole_body(&key, *len));
             if whole.is_none() {
-                store.expect_inspection(&key);
+                store.prefetch_for_inspect(&key);
             }
             (probe, key, whole)
         });
@@ -192,16 +192,16 @@ impl LocalCache {
             Box::new(ProbedHead {
                 sent_ms: now().unix_ms().saturating_sub(age),
                 stored_ms: entry.head.times().received.unix_ms(),
-                etag: parsed(fields, &ETAG),
-                digest: parsed(fields, &DIGEST),
+                etag: parse_header(fields, &ETAG),
+                digest: parse_header(fields, &DIGEST_HEADER),
                 commit: HubRequest::commit_of(fields).map(str::to_owned),
-                link: parsed(fields, &LINK),
+                link: parse_header(fields, &LINK),
                 text: body.and_then(|body| String::from_utf8(body.into()).ok()),
             })
         });
         let is_name = ResponseKey::parse(key).form == KeyForm::Name;
-        let len = if is_name { parsed(fields, &LENGTH) } else { Some(entry.len()) };
-        let striped = entry.sliced().filter(|body| body.slices.is_striped);
+        let len = if is_name { parse_header(fields, &LENGTH_HEADER) } else { Some(entry.len()) };
+        let striped = entry.sliced_body().filter(|body| body.slices.is_striped);
         let slices = striped.map(|body| Box::new(store.held_slices(&body)));
         let was_evicted = lacks_evicted || is_orphan;
         ProbeResult { is_found: true, len, stored_bytes, was_evicted, head, slices }
@@ -216,7 +216,7 @@ pub fn address_of(route: &Route) -> String {
 
 /// Returns a substring that occurs in every cache key of the repositories matching `name`, or `""`. It is a cheap prefilter, much faster
 /// than parsing the repository from each key.
-fn word_of(name: &ArtifactName) -> &str {
+fn key_substring_of(name: &ArtifactName) -> &str {
     let last_segment = name
         .repository
         .rsplit('/')
@@ -228,7 +228,7 @@ fn word_of(name: &ArtifactName) -> &str {
     words.max_by_key(|word| word.len()).filter(|_| !name.is_beginning).unwrap_or_default()
 }
 
-fn may_spell(key: &str, word: &str) -> bool {
+fn may_contain_word(key: &str, word: &str) -> bool {
     word.is_empty()
         || key.contains('%')
         || key.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))

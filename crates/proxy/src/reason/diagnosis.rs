@@ -12,18 +12,18 @@ use crate::upstream::StatusClass;
 impl Reason {
     /// Returns the miss reason for a response that was fetched and then stored. `why` is the outcome of the cache lookup, and `head` holds
     /// the stored status and headers.
-    pub(crate) fn of_fetched(request: &ProxyRequest, why: Forward, head: &Stored) -> Self {
+    pub(crate) fn for_fetched(request: &ProxyRequest, why: Forward, head: &Stored) -> Self {
         if !head.is_never_fresh() || why == Forward::Method {
-            return Self::of_forward(why);
+            return Self::from_forward(why);
         }
-        Self::of_never_fresh(
+        Self::for_never_fresh(
             request,
             &ResponseHead { status: head.status(), headers: head.headers() },
         )
     }
 
     /// Converts the outcome of a cache lookup into a miss reason, without considering the origin's response.
-    pub(crate) fn of_forward(why: Forward) -> Self {
+    pub(crate) fn from_forward(why: Forward) -> Self {
         match why {
             Forward::UriMiss => Self::NotYetStored,
             Forward::VaryMiss => Self::NewVariant,
@@ -37,7 +37,7 @@ impl Reason {
     }
 
     /// Returns the reason for a request that bypasses the cache.
-    pub(crate) fn of_pass(request: &ProxyRequest, why: Forward) -> Self {
+    pub(crate) fn for_bypass(request: &ProxyRequest, why: Forward) -> Self {
         match why {
             Forward::Bypass if request.preset().is_some() => Self::PassedOn,
             Forward::Bypass => Self::CacheOff,
@@ -46,7 +46,7 @@ impl Reason {
     }
 
     /// Returns the reason for a response that the caching rule `rule` forbids storing.
-    pub(crate) fn of_refusal(
+    pub(crate) fn for_refusal(
         request: &ProxyRequest,
         rule: NotStored,
         response: &ResponseHead<'_>,
@@ -65,7 +65,7 @@ impl Reason {
         };
         match rule {
             _ if is_own_word && matches!(response.status.as_u16(), 200 | 206) => Self::Unverified,
-            _ if is_own_word => Self::of_message(request, response.status),
+            _ if is_own_word => Self::for_status_or_method(request, response.status),
             NotStored::NoStore => Self::NoStore,
             NotStored::Private => Self::Private,
             NotStored::RequestNoStore => Self::RequestNoStore,
@@ -74,18 +74,18 @@ impl Reason {
             NotStored::Stream => Self::Stream,
             NotStored::Part => Self::Range,
             NotStored::Useless if !response.status.is_server_error() => {
-                Self::of_never_fresh(request, response)
+                Self::for_never_fresh(request, response)
             }
-            _ => Self::of_message(request, response.status),
+            _ => Self::for_status_or_method(request, response.status),
         }
     }
 
     /// Returns the reason for a response that is uncacheable because of its status or the request method.
-    pub(crate) fn of_message(request: &ProxyRequest, status: StatusCode) -> Self {
+    pub(crate) fn for_status_or_method(request: &ProxyRequest, status: StatusCode) -> Self {
         match status.as_u16() {
             // The answer of another member.
             504 if request.directives().only_if_cached => Self::NotYetStored,
-            _ if StatusClass::of(status) == StatusClass::Outage => Self::OriginError,
+            _ if StatusClass::from_status(status) == StatusClass::Outage => Self::OriginError,
             304 | 412 => Self::Conditional,
             _ if request.method == Method::HEAD => Self::Head,
             206 | 416 => Self::Range,
@@ -94,7 +94,7 @@ impl Reason {
     }
 
     /// The reason for a response that must be revalidated before its first use.
-    fn of_never_fresh(request: &ProxyRequest, response: &ResponseHead<'_>) -> Self {
+    fn for_never_fresh(request: &ProxyRequest, response: &ResponseHead<'_>) -> Self {
         let policy = request.policy();
         let directives = ResponseDirectives::of(response.headers, &policy.targeted);
         // The `no-cache` of a folder stands for the missing `ttl`.

@@ -40,7 +40,7 @@ pub(crate) struct RefusalTable(BoundedTable<(UnstoredResponse, u64), MAX_KEYS>);
 
 impl RefusalTable {
     /// Records why a response was not stored. Skips reasons that do not predict the next `GET`, such as a `HEAD` request.
-    pub(crate) fn note(
+    pub(crate) fn record(
         &self,
         request: &ProxyRequest,
         reason: Reason,
@@ -69,7 +69,7 @@ impl RefusalTable {
     }
 
     /// Notes that the origin gave no response, or not all of it.
-    pub(crate) fn note_failure(&self, request: &ProxyRequest, error: &OriginError) {
+    pub(crate) fn record_failure(&self, request: &ProxyRequest, error: &OriginError) {
         self.insert(request, Reason::OriginError, None, None, &error.to_string());
     }
 
@@ -139,13 +139,13 @@ mod tests {
         let fields = HeaderMap::from_iter([(http::header::CACHE_CONTROL, long)]);
         let refusals = RefusalTable::default();
         for number in 0..2 * MAX_KEYS {
-            refusals.note(&request(number), Reason::NoStore, StatusCode::OK, &fields, None);
+            refusals.record(&request(number), Reason::NoStore, StatusCode::OK, &fields, None);
         }
         assert!(refusals.last(&request(MAX_KEYS - 1)).is_none());
         let kept = request(2 * MAX_KEYS - MAX_KEYS / 2);
         assert_eq!(refusals.last(&kept).unwrap().evidence.len(), MAX_TEXT_BYTES);
-        refusals.note(&kept, Reason::Private, StatusCode::OK, &fields, None);
-        refusals.note(&kept, Reason::Head, StatusCode::OK, &fields, None);
+        refusals.record(&kept, Reason::Private, StatusCode::OK, &fields, None);
+        refusals.record(&kept, Reason::Head, StatusCode::OK, &fields, None);
         assert_eq!(refusals.forget(&kept), Some(Reason::Private));
         assert!(refusals.last(&kept).is_none());
     }

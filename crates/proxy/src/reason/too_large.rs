@@ -21,7 +21,7 @@ pub(crate) struct TooLarge {
 
 impl TooLarge {
     /// Warns, once per URL, that a response of `len` bytes exceeds the object size `limit`. `capacity` is used to suggest a cache size.
-    pub(crate) fn note(&self, url: &str, len: u64, limit: u64, capacity: u64) {
+    pub(crate) fn warn_once(&self, url: &str, len: u64, limit: u64, capacity: u64) {
         let mut named = self.named.lock();
         if named.len() < MAX_WARNINGS && named.insert(self.hasher.hash_one(url)) {
             drop(named);

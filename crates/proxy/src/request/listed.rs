@@ -7,7 +7,7 @@ use straightway_caching::Stored;
 use straightway_mirrors::Class;
 
 use super::ProxyRequest;
-use super::mirrored::{DIGEST, MirrorStep};
+use super::mirrored::{DIGEST_HEADER, MirrorStep};
 use crate::route::LifetimeRule;
 
 /// The result of comparing a cached response with the package index that the client has received.
@@ -24,7 +24,7 @@ pub(crate) enum IndexStanding {
 
 impl ProxyRequest {
     /// Compares a stored response with the index version that the client has received. Returns `None` if the normal freshness rules apply.
-    pub(crate) fn standing_of(&self, head: &Stored) -> Option<IndexStanding> {
+    pub(crate) fn compare_with_index(&self, head: &Stored) -> Option<IndexStanding> {
         let mirrored = self.mirrored.as_ref()?;
         let listing = mirrored.located.listing.as_ref()?;
         let requested_ms = head.times().requested.unix_ms();
@@ -44,7 +44,7 @@ impl ProxyRequest {
         let digests = listing
             .digest
             .as_deref()
-            .zip(fields.get(DIGEST).and_then(|stored| stored.to_str().ok()));
+            .zip(fields.get(DIGEST_HEADER).and_then(|stored| stored.to_str().ok()));
         match digests.filter(|(a, b)| a.split(':').next() == b.split(':').next()) {
             Some((listed, stored)) if listed == stored => {
                 (listing.rule == LifetimeRule::Listed).then_some(IndexStanding::Bound)
@@ -70,7 +70,7 @@ impl ProxyRequest {
 
     /// Returns the response's URL if a write to its repository could make it outdated. This applies to a mirror's mutable resources, such
     /// as tags, and to cached errors such as 404.
-    pub(crate) fn pointer(&self, head: &Stored) -> Option<&str> {
+    pub(crate) fn mutable_url(&self, head: &Stored) -> Option<&str> {
         let located = &self.mirrored.as_ref()?.located;
         (located.resource.class == Class::Revalidate || head.status() != StatusCode::OK)
             .then_some(&located.target.key)

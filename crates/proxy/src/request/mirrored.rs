@@ -9,43 +9,44 @@ use tokio::sync::OnceCell;
 use crate::route::LocatedResource;
 
 /// The header with the digest that the origin promises for the body.
-pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-digest");
+pub(crate) const DIGEST_HEADER: HeaderName = HeaderName::from_static("straightway-digest");
 /// Internal header with the file's length, on a name entry (a bodiless response that points to a shared body).
-pub(crate) const LENGTH: HeaderName = HeaderName::from_static("straightway-length");
+pub(crate) const LENGTH_HEADER: HeaderName = HeaderName::from_static("straightway-length");
 /// Internal header that records a successful digest check.
 ///
 /// For a sliced body, the value is a timestamp in milliseconds, and the check covers the slices stored up to that time. For an unsliced
 /// body, and in responses to members, the value holds the verified checksums ([`RightSums`](crate::checksums::RightSums)).
 ///
 /// Both formats use one header name, because earlier releases hide only the internal headers that they know from clients.
-pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-verified");
+pub(crate) const VERIFIED_HEADER: HeaderName = HeaderName::from_static("straightway-verified");
 /// Internal header with a fingerprint of the origin's response: its `ETag`, or else its length.
 ///
 /// A body shared between users is served only after the origin has accepted the client's request. A 200 alone is not enough, because login
 /// pages return 200 too. So if the origin states no digest, its response must have the same fingerprint as the cached body. Imported bodies
 /// are exempt.
-pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
+pub(crate) const WITNESS_HEADER: HeaderName = HeaderName::from_static("straightway-witness");
 /// Internal header that marks a body as imported from a bundle or folder. All clients may read such a body.
 ///
-/// An import cannot be recognized just by its lack of an origin fingerprint ([`WITNESS`]), because bodies fetched by an early release lack
-/// one too.
-pub(crate) const IMPORTED: HeaderName = HeaderName::from_static("straightway-imported");
+/// An import cannot be recognized just by its lack of an origin fingerprint ([`WITNESS_HEADER`]), because bodies fetched by an early
+/// release lack one too.
+pub(crate) const IMPORTED_HEADER: HeaderName = HeaderName::from_static("straightway-imported");
 /// Internal header that preserves the headers of a file's last fully cached version, one `NAME:VALUE` per line. Set when a new version is
 /// known but its body is not cached yet, as a fallback for outages.
-pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");
+pub(crate) const FORMER_VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-former");
 /// Request header stating that the requester verifies the returned range itself. Such a request is served even while other range requests
 /// for the file are refused because of a digest mismatch.
-pub(crate) const COMPARED: HeaderName = HeaderName::from_static("straightway-compared");
+pub(crate) const COMPARED_HEADER: HeaderName = HeaderName::from_static("straightway-compared");
 /// Request header that tells another member to serve only digest-verified slices. Earlier releases ignore it.
-pub(crate) const ONLY_VERIFIED: HeaderName = HeaderName::from_static("straightway-only-verified");
+pub(crate) const ONLY_VERIFIED_HEADER: HeaderName =
+    HeaderName::from_static("straightway-only-verified");
 /// Request header that tells another member which part of the resource ([`MirrorStep`]) is wanted.
-const STEP: HeaderName = HeaderName::from_static("straightway-step");
+const STEP_HEADER: HeaderName = HeaderName::from_static("straightway-step");
 /// Request header that tells another member the `ETag` of the wanted body.
-const VERSION: HeaderName = HeaderName::from_static("straightway-version");
+const VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-version");
 /// Request header that carries [`BodyName::versioned_path`] to another member.
-const VERSIONED_PATH: HeaderName = HeaderName::from_static("straightway-versioned-path");
+const VERSIONED_PATH_HEADER: HeaderName = HeaderName::from_static("straightway-versioned-path");
 /// Request header that carries the file's index entry ([`FileListing`](crate::route::FileListing)) to another member.
-const LISTING: HeaderName = HeaderName::from_static("straightway-listing");
+const LISTING_HEADER: HeaderName = HeaderName::from_static("straightway-listing");
 
 /// One request that a mirror makes of the cache, on behalf of a client.
 #[derive(Debug, Clone)]
@@ -70,28 +71,28 @@ pub(crate) enum MirrorStep {
     Body(BodyName),
 }
 
-/// Whether two responses with the same digest may share a body. True if their origin fingerprints ([`WITNESS`]) are equal, or if either
-/// response was imported.
+/// Whether two responses with the same digest may share a body. True if their origin fingerprints ([`WITNESS_HEADER`]) are equal, or if
+/// either response was imported.
 pub(crate) fn witnesses_agree(one: &HeaderMap, other: &HeaderMap) -> bool {
-    one.get(WITNESS) == other.get(WITNESS)
-        || one.contains_key(IMPORTED)
-        || other.contains_key(IMPORTED)
+    one.get(WITNESS_HEADER) == other.get(WITNESS_HEADER)
+        || one.contains_key(IMPORTED_HEADER)
+        || other.contains_key(IMPORTED_HEADER)
 }
 
 /// Whether a client may read the shared body with the headers `body`. `named` holds the headers of the origin's response to that client.
 ///
-/// If `named` has a fingerprint ([`WITNESS`]), the body's fingerprint must be equal, unless either response was imported. Digests are not
-/// compared here.
-pub(crate) fn name_opens(named: &HeaderMap, body: &HeaderMap) -> bool {
-    !named.contains_key(WITNESS) || witnesses_agree(named, body)
+/// If `named` has a fingerprint ([`WITNESS_HEADER`]), the body's fingerprint must be equal, unless either response was imported. Digests
+/// are not compared here.
+pub(crate) fn name_grants_access(named: &HeaderMap, body: &HeaderMap) -> bool {
+    !named.contains_key(WITNESS_HEADER) || witnesses_agree(named, body)
 }
 
 /// Whether a shared body seems to come from an import, at least in part.
 ///
-/// True if the body has the [`IMPORTED`] header. Earlier releases did not set that header, so this is also true if the body lacks
-/// [`WITNESS`], which is set on bodies fetched from an origin.
+/// True if the body has the [`IMPORTED_HEADER`] header. Earlier releases did not set that header, so this is also true if the body lacks
+/// [`WITNESS_HEADER`], which is set on bodies fetched from an origin.
 pub(crate) fn seems_imported(body: &HeaderMap) -> bool {
-    body.contains_key(IMPORTED) || !body.contains_key(WITNESS)
+    body.contains_key(IMPORTED_HEADER) || !body.contains_key(WITNESS_HEADER)
 }
 
 /// Identifies a shared body. It is built only from the origin's response to the client's own credentials, so knowing a digest is not enough
@@ -109,23 +110,23 @@ pub(crate) struct BodyName {
 impl BodyName {
     /// Reads the body's identity from the headers of a [`MirrorStep::Name`] response. Returns `None` without a strong `ETag`, in which case
     /// the body cannot be shared.
-    pub(crate) fn of(fields: &HeaderMap) -> Option<Self> {
-        Self::with(fields.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""))?, fields)
+    pub(crate) fn from_headers(fields: &HeaderMap) -> Option<Self> {
+        Self::with_etag(fields.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""))?, fields)
     }
 
-    fn with(etag: &HeaderValue, fields: &HeaderMap) -> Option<Self> {
+    fn with_etag(etag: &HeaderValue, fields: &HeaderMap) -> Option<Self> {
         let etag = HeaderValue::from_bytes(etag.as_bytes()).ok()?;
-        let digest = parsed(fields, &DIGEST);
-        let len = parsed(fields, &LENGTH);
+        let digest = parse_header(fields, &DIGEST_HEADER);
+        let len = parse_header(fields, &LENGTH_HEADER);
         Some(Self { etag, digest, len, versioned_path: None })
     }
 
     /// Sets the digest and length headers in `fields`, for the values that are known.
-    pub(crate) fn describe(&self, fields: &mut HeaderMap) {
+    pub(crate) fn write_headers(&self, fields: &mut HeaderMap) {
         if let Some(digest) = &self.digest {
-            set(fields, DIGEST, digest.to_string());
+            set_header(fields, DIGEST_HEADER, digest.to_string());
         }
-        fields.extend(self.len.map(|len| (LENGTH, len.into())));
+        fields.extend(self.len.map(|len| (LENGTH_HEADER, len.into())));
     }
 }
 
@@ -161,28 +162,28 @@ impl MirrorRequest {
     }
 
     /// Whether the origin's index requires credentials to be sent to the file's download URL, even on another host.
-    pub(crate) fn is_login_linked(&self) -> bool {
+    pub(crate) fn link_needs_credentials(&self) -> bool {
         self.listed.get().is_some_and(|entry| entry.needs_login)
     }
 
     /// Adds the headers from which another cluster member can reconstruct this request.
-    pub(crate) fn tell_member(&self, fields: &mut HeaderMap) {
+    pub(crate) fn add_member_headers(&self, fields: &mut HeaderMap) {
         let step = match &self.step {
             MirrorStep::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
             MirrorStep::Whole => "whole",
             MirrorStep::Name => "name",
             MirrorStep::Body(name) => {
-                fields.insert(VERSION, name.etag.clone());
-                name.describe(fields);
+                fields.insert(VERSION_HEADER, name.etag.clone());
+                name.write_headers(fields);
                 if let Some(path) = name.versioned_path.clone() {
-                    set(fields, VERSIONED_PATH, path);
+                    set_header(fields, VERSIONED_PATH_HEADER, path);
                 }
                 "body"
             }
         };
-        fields.insert(STEP, HeaderValue::from_static(step));
+        fields.insert(STEP_HEADER, HeaderValue::from_static(step));
         if let Some(Ok(listing)) = self.located.listing.as_ref().map(serde_json::to_string) {
-            set(fields, LISTING, listing);
+            set_header(fields, LISTING_HEADER, listing);
         }
         fields.extend(self.credentials.clone().map(|credentials| (AUTHORIZATION, credentials)));
     }
@@ -199,13 +200,16 @@ impl MirrorStep {
 
     /// Parses which part of the resource another member requests. Also updates `located` with the index entry that the member sent, and
     /// turns off link rewriting if the member asks for that.
-    pub(crate) fn of_member(fields: &HeaderMap, located: &mut LocatedResource) -> Option<Self> {
+    pub(crate) fn from_member_headers(
+        fields: &HeaderMap,
+        located: &mut LocatedResource,
+    ) -> Option<Self> {
         if let Some(Ok(listing)) =
-            fields.get(LISTING).map(|value| serde_json::from_slice(value.as_bytes()))
+            fields.get(LISTING_HEADER).map(|value| serde_json::from_slice(value.as_bytes()))
         {
             located.set_listing(listing);
         }
-        match fields.get(STEP)?.as_bytes() {
+        match fields.get(STEP_HEADER)?.as_bytes() {
             b"unchanged" => {
                 located.resource.form = Form::Document(None);
                 Some(Self::Whole)
@@ -213,8 +217,8 @@ impl MirrorStep {
             b"whole" => Some(Self::Whole),
             b"name" => Some(Self::Name),
             b"body" => Some(Self::Body(BodyName {
-                versioned_path: parsed(fields, &VERSIONED_PATH),
-                ..BodyName::with(fields.get(VERSION)?, fields)?
+                versioned_path: parse_header(fields, &VERSIONED_PATH_HEADER),
+                ..BodyName::with_etag(fields.get(VERSION_HEADER)?, fields)?
             })),
             _ => None,
         }
@@ -223,18 +227,23 @@ impl MirrorStep {
 
 /// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` if there is no usable digest.
 pub(crate) fn hasher(fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
-    parsed::<Digest>(fields, &DIGEST)?.hasher(len.or_else(|| parsed(fields, &LENGTH))).map(Box::new)
+    parse_header::<Digest>(fields, &DIGEST_HEADER)?
+        .hasher(len.or_else(|| parse_header(fields, &LENGTH_HEADER)))
+        .map(Box::new)
 }
 
 /// Sets the header `name` to `text`. Does nothing if `text` is not a valid header value.
-pub(crate) fn set(fields: &mut HeaderMap, name: HeaderName, text: String) {
+pub(crate) fn set_header(fields: &mut HeaderMap, name: HeaderName, text: String) {
     if let Ok(value) = text.try_into() {
         fields.insert(name, value);
     }
 }
 
 /// Parses the value of the header `name`. Returns `None` if the header is missing or invalid.
-pub(crate) fn parsed<T: std::str::FromStr>(fields: &HeaderMap, name: &HeaderName) -> Option<T> {
+pub(crate) fn parse_header<T: std::str::FromStr>(
+    fields: &HeaderMap,
+    name: &HeaderName,
+) -> Option<T> {
     fields.get(name)?.to_str().ok()?.parse().ok()
 }
 
@@ -248,19 +257,19 @@ mod tests {
 
     #[test]
     fn a_download_seems_imported_once_an_import_has_mended_it() {
-        let mut body = head(WITNESS, "a");
+        let mut body = head(WITNESS_HEADER, "a");
         assert!(!seems_imported(&body));
-        body.extend(head(IMPORTED, "1"));
+        body.extend(head(IMPORTED_HEADER, "1"));
         assert!(seems_imported(&body));
         assert!(seems_imported(&HeaderMap::new()));
     }
 
     #[test]
     fn a_witness_leads_only_to_its_own_bytes_and_to_imported_ones() {
-        let witnessed = head(WITNESS, "a");
+        let witnessed = head(WITNESS_HEADER, "a");
         assert!(witnesses_agree(&witnessed, &witnessed));
-        assert!(witnesses_agree(&witnessed, &head(IMPORTED, "1")));
-        assert!(!witnesses_agree(&witnessed, &head(WITNESS, "b")));
+        assert!(witnesses_agree(&witnessed, &head(IMPORTED_HEADER, "1")));
+        assert!(!witnesses_agree(&witnessed, &head(WITNESS_HEADER, "b")));
         assert!(!witnesses_agree(&witnessed, &HeaderMap::new()));
     }
 }

@@ -25,19 +25,21 @@ use straightway_mirrors::{Hasher, Preset};
 
 pub use self::client::ClientInfo;
 use crate::redact::redacted;
-use crate::request::mirrored::{COMPARED, MirrorRequest, MirrorStep, ONLY_VERIFIED};
+use crate::request::mirrored::{COMPARED_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER};
 use crate::request::own_fields::OwnFields;
-use crate::request::stripe::{OPTIONAL, STRIPE, StripeRole};
+use crate::request::stripe::{OPTIONAL_HEADER, STRIPE_ROLE_HEADER, StripeRole};
 use crate::route::{BucketSettings, OriginAddress, Route, Target, has_host_characters};
 use crate::upstream::{
-    ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body, signs_in,
+    ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body,
+    uses_connection_auth,
 };
 
 /// The headers that make a request conditional.
-pub(crate) static CONDITIONS: [HeaderName; 4] =
+pub(crate) static CONDITIONAL_HEADERS: [HeaderName; 4] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE];
 /// The client request headers that are copied to a background revalidation. They do not identify the user.
-const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
+const NON_IDENTIFYING_HEADERS: [&str; 5] =
+    ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
 /// The request header that `warm` sends. It makes the cache store a large body even if that evicts frequently used responses.
 pub const WARMING: &str = "straightway-warm";
 /// The [`WARMING`] value that stores an npm document without rewriting its links, so that it can be served under any of the node's host
@@ -118,16 +120,17 @@ impl ProxyRequest {
         if route.preset().is_some_and(Preset::is_hub) {
             s3_signature::remove(&route, &method, &mut uri, &mut headers);
         }
-        let stripe = client.is_member.then(|| StripeRole::parse(&headers.remove(STRIPE)?));
+        let stripe =
+            client.is_member.then(|| StripeRole::parse(&headers.remove(STRIPE_ROLE_HEADER)?));
         let target = route.target(host, &uri);
         if route.settings.bucket.is_some() {
-            BucketSettings::limit_fields(&mut headers);
+            BucketSettings::retain_allowed_headers(&mut headers);
         }
         let is_keyed = route.settings.unkeyed_query.is_empty();
         let query = target.path_and_query.query().filter(|query| is_keyed || signs_fields(query));
         let is_signed = is_signed(&headers, query);
-        fields::remove_unreliable(&mut headers, is_signed);
-        if route.settings.immutable && !is_signed && fields::only_reads(&method, &headers) {
+        fields::remove_untrusted(&mut headers, is_signed);
+        if route.settings.immutable && !is_signed && fields::is_read_only(&method, &headers) {
             fields::remove_directives(&mut headers);
         }
         let original = OriginalTarget {
@@ -179,16 +182,20 @@ impl ProxyRequest {
 
     /// Whether the request is part of connection-based authentication, and so needs a [`LoginHandshake`](crate::LoginHandshake).
     pub fn signs_in(&self) -> bool {
-        signs_in(&self.headers)
+        uses_connection_auth(&self.headers)
     }
 
     /// Builds a `GET` that revalidates `stale` in the background. Copies only generic headers and those listed in `Vary`.
     pub(crate) fn for_background(&self, stale: &Stored) -> Self {
         let selecting = stale.selecting();
-        let is_kept =
-            |name: &HeaderName| HARMLESS.contains(&name.as_str()) || selecting.contains_key(name);
+        let is_kept = |name: &HeaderName| {
+            NON_IDENTIFYING_HEADERS.contains(&name.as_str()) || selecting.contains_key(name)
+        };
         let kept = self.headers.iter().filter(|(name, _)| is_kept(name));
-        self.derived(Method::GET, kept.map(|(name, value)| (name.clone(), value.clone())).collect())
+        self.subrequest(
+            Method::GET,
+            kept.map(|(name, value)| (name.clone(), value.clone())).collect(),
+        )
     }
 
     /// Builds one of a mirror's cache requests on behalf of this client. `at` is the resource's path on this node.
@@ -206,12 +213,12 @@ impl ProxyRequest {
             original,
             mirrored: Some(Box::new(mirrored)),
             origin: Some(origin),
-            ..self.derived(method, headers)
+            ..self.subrequest(method, headers)
         }
     }
 
     /// Creates a request for the same URL and client, with the given `method` and `headers`.
-    pub(crate) fn derived(&self, method: Method, headers: HeaderMap) -> Self {
+    pub(crate) fn subrequest(&self, method: Method, headers: HeaderMap) -> Self {
         Self {
             route: self.route.clone(),
             target: self.target.clone(),
@@ -233,7 +240,7 @@ impl ProxyRequest {
     }
 
     /// Whether this request and `other` have the same origin path, query, credentials and [`StripeRole`].
-    pub(crate) fn asks_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_equivalent_to(&self, other: &Self) -> bool {
         let credentials = |request: &Self| {
             request.mirrored.as_ref().and_then(|mirrored| mirrored.credentials.clone())
         };
@@ -255,7 +262,7 @@ impl ProxyRequest {
     /// more range requests. Always false for a mirror, which refreshes its tokens and signed URLs itself.
     pub(crate) fn may_expire(&self) -> bool {
         let query = self.target.path_and_query.query();
-        !self.is_step()
+        !self.is_mirror_step()
             && (self.is_signed || self.head().has_credentials() || query.is_some_and(looks_signed))
     }
 
@@ -266,7 +273,7 @@ impl ProxyRequest {
 
     /// Whether a mirror made this request internally. Such a request is never a long poll, and its response always has an explicit
     /// freshness lifetime. An error response to it does not imply that the next request will fail.
-    pub(crate) fn is_step(&self) -> bool {
+    pub(crate) fn is_mirror_step(&self) -> bool {
         self.origin.is_some()
     }
 
@@ -295,7 +302,7 @@ impl ProxyRequest {
     }
 
     /// The key that determines which cluster member owns the response. All cached variants of a mirror URL have the same owner.
-    pub(crate) fn placement(&self) -> &str {
+    pub(crate) fn placement_key(&self) -> &str {
         match &self.mirrored {
             Some(mirrored) if self.key().starts_with(&mirrored.located.target.key) => {
                 &mirrored.located.target.key
@@ -307,8 +314,8 @@ impl ProxyRequest {
     /// Returns the key that selects the cluster member for this request. For a single slice, the key includes the slice index.
     pub(crate) fn owner_key(&self) -> Cow<'_, str> {
         match self.stripe {
-            StripeRole::Slice { index, .. } => format!("{}#{index:x}", self.placement()).into(),
-            _ => self.placement().into(),
+            StripeRole::Slice { index, .. } => format!("{}#{index:x}", self.placement_key()).into(),
+            _ => self.placement_key().into(),
         }
     }
 
@@ -343,12 +350,12 @@ impl ProxyRequest {
 
     /// The request head to pass to the caching policy. It includes both the client's headers and those sent to the origin.
     pub(crate) fn head(&self) -> RequestHead<'_> {
-        self.client_head().sent_as(self.sent())
+        self.client_head().sent_as(self.origin_headers())
     }
 
     /// Returns the request head for the caching policy, with the method replaced by `GET`.
     pub(crate) fn as_get(&self) -> RequestHead<'_> {
-        RequestHead::new(&Method::GET, &self.uri, &self.headers).sent_as(self.sent())
+        RequestHead::new(&Method::GET, &self.uri, &self.headers).sent_as(self.origin_headers())
     }
 
     /// Returns the client's method, URI and headers, without the headers added for the origin.
@@ -357,18 +364,18 @@ impl ProxyRequest {
     }
 
     /// Whether the stored response `head` matches this request's scheme and the headers listed in `Vary`.
-    pub(crate) fn fits(&self, head: &Stored) -> bool {
-        self.policy().select(self.sent_for(head), &[head]).is_some()
+    pub(crate) fn matches_variant(&self, head: &Stored) -> bool {
+        self.policy().select(self.origin_headers_for(head), &[head]).is_some()
     }
 
     /// Returns a request head for matching against the cached response `head`. May omit origin headers that cannot affect the match.
     pub(crate) fn head_for(&self, head: &Stored) -> RequestHead<'_> {
-        self.client_head().sent_as(self.sent_for(head))
+        self.client_head().sent_as(self.origin_headers_for(head))
     }
 
     /// Returns the origin request headers needed to match the cached response `head`. Usually only `X-Forwarded-Proto` is needed, so most
     /// cache hits avoid building the full set.
-    fn sent_for(&self, head: &Stored) -> &HeaderMap {
+    fn origin_headers_for(&self, head: &Stored) -> &HeaderMap {
         static SCHEMES: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
             ["http", "https"].map(|scheme| {
                 HeaderMap::from_iter([(
@@ -378,7 +385,7 @@ impl ProxyRequest {
             })
         });
         if self.changes_fields() || head.is_never_fresh() || head.varies() {
-            return self.sent();
+            return self.origin_headers();
         }
         &SCHEMES[usize::from(self.client.is_https)]
     }
@@ -401,14 +408,14 @@ impl ProxyRequest {
     }
 
     /// Returns the headers to send to the origin, with the route's `request_headers` applied.
-    pub(crate) fn sent(&self) -> &HeaderMap {
+    pub(crate) fn origin_headers(&self) -> &HeaderMap {
         let upstream = self.upstream();
         upstream.changed.as_ref().unwrap_or(&upstream.forwarded)
     }
 
     /// The base headers for a request to an origin or another member. They exclude the route's `request_headers`, which the node that
     /// contacts the origin applies last.
-    pub(crate) fn forwarded(&self) -> HeaderMap {
+    pub(crate) fn forwarded_headers(&self) -> HeaderMap {
         self.upstream().forwarded.clone()
     }
 
@@ -424,7 +431,7 @@ impl ProxyRequest {
                     .iter()
                     .any(|origin| matches!(origin, OriginAddress::Server { .. }))
             {
-                self.tell_of_client(&mut forwarded);
+                self.add_forwarded_headers(&mut forwarded);
             }
             let changed = self.changes_fields().then(|| {
                 let mut changed = forwarded.clone();
@@ -435,7 +442,7 @@ impl ProxyRequest {
         })
     }
 
-    fn tell_of_client(&self, fields: &mut HeaderMap) {
+    fn add_forwarded_headers(&self, fields: &mut HeaderMap) {
         let host = &self.original.host;
         let is_told = !self.method.is_safe() || fields::is_host_in_key(host, &self.route.settings);
         let from = ForwardedFor {
@@ -443,7 +450,7 @@ impl ProxyRequest {
             scheme: self.scheme(),
             host: (is_told && !host.is_empty()).then(|| host.clone()),
         };
-        fields::forward(fields, &from);
+        fields::add_forwarded(fields, &from);
     }
 
     /// Whether the client's `Host` cannot poison the cache, because it is a listen address or part of the cache key. Requests such as
@@ -468,7 +475,7 @@ impl ProxyRequest {
 
     /// Returns the `Range` header to send to the origin. Always `None` for methods other than `GET`.
     pub(crate) fn range(&self) -> Option<&HeaderValue> {
-        self.sent().get(RANGE).filter(|_| self.method == Method::GET)
+        self.origin_headers().get(RANGE).filter(|_| self.method == Method::GET)
     }
 
     /// Whether the request asks for all of a body.
@@ -497,7 +504,7 @@ impl ProxyRequest {
 
     /// Builds a bodiless origin request with the client's method and the forwarded headers.
     pub(crate) fn as_outgoing(&self) -> Request<RequestBody> {
-        self.to_origin(self.method.clone(), self.forwarded(), no_body())
+        self.to_origin(self.method.clone(), self.forwarded_headers(), no_body())
     }
 
     /// Converts the origin request `request` into a bodiless request to another cluster member, using the client's original URL.
@@ -508,23 +515,24 @@ impl ProxyRequest {
         *copy.extensions_mut() = request.extensions().clone();
         copy.headers_mut().insert(HOST, self.original.host.clone());
         // A client may have sent fields with these names.
-        for name in [STRIPE, OPTIONAL] {
+        for name in [STRIPE_ROLE_HEADER, OPTIONAL_HEADER] {
             copy.headers_mut().remove(name);
         }
         if let Some(role) = self.stripe.to_value().filter(|_| self.stripe != StripeRole::TakesHead)
         {
-            copy.headers_mut().insert(STRIPE, role);
+            copy.headers_mut().insert(STRIPE_ROLE_HEADER, role);
         }
         if let Some(mirrored) = &self.mirrored {
-            self.tell_of_client(copy.headers_mut());
-            mirrored.tell_member(copy.headers_mut());
+            self.add_forwarded_headers(copy.headers_mut());
+            mirrored.add_member_headers(copy.headers_mut());
             if self.needs_verified {
                 copy.headers_mut().extend(
-                    [ONLY_VERIFIED, OPTIONAL].map(|name| (name, HeaderValue::from_static("1"))),
+                    [ONLY_VERIFIED_HEADER, OPTIONAL_HEADER]
+                        .map(|name| (name, HeaderValue::from_static("1"))),
                 );
             }
             if self.stripe.is_slice() || self.client.checks_no_digest {
-                copy.headers_mut().insert(COMPARED, HeaderValue::from_static("1"));
+                copy.headers_mut().insert(COMPARED_HEADER, HeaderValue::from_static("1"));
             }
         }
         if let Some(token) = &self.client.token {
@@ -593,8 +601,8 @@ mod tests {
                 HeaderMap::new(),
                 client,
             );
-            assert_eq!(request.sent()["x-forwarded-proto"], "https");
-            assert_eq!(request.sent().contains_key("x-forwarded-host"), is_forwarded);
+            assert_eq!(request.origin_headers()["x-forwarded-proto"], "https");
+            assert_eq!(request.origin_headers().contains_key("x-forwarded-host"), is_forwarded);
         }
     }
 }

@@ -20,9 +20,9 @@ impl OwnFields {
         let mut kept = self.0.lock();
         let new = response.get_all(SET_COOKIE);
         kept.retain(|(field, old)| {
-            field != SET_COOKIE || new.iter().all(|new| name(new) != name(old))
+            field != SET_COOKIE || new.iter().all(|new| cookie_name(new) != cookie_name(old))
         });
-        add(&mut kept, &SET_COOKIE, new);
+        add_lines(&mut kept, &SET_COOKIE, new);
     }
 
     /// Removes the rate-limit headers from `response` and saves them for this client. If cached, they would be wrong for later clients.
@@ -30,7 +30,7 @@ impl OwnFields {
         while let Some(field) = response.keys().find(|field| is_rate_limit(field)).cloned() {
             let mut kept = self.0.lock();
             kept.retain(|(old, _)| *old != field);
-            add(&mut kept, &field, response.get_all(&field));
+            add_lines(&mut kept, &field, response.get_all(&field));
             response.remove(field);
         }
     }
@@ -45,7 +45,7 @@ impl OwnFields {
     }
 }
 
-fn add<'a>(
+fn add_lines<'a>(
     kept: &mut Vec<(HeaderName, HeaderValue)>,
     field: &HeaderName,
     lines: impl IntoIterator<Item = &'a HeaderValue>,
@@ -56,6 +56,6 @@ fn add<'a>(
     kept.extend(copies.take(room).map(|line| (field.clone(), line)));
 }
 
-fn name(line: &HeaderValue) -> Option<&[u8]> {
+fn cookie_name(line: &HeaderValue) -> Option<&[u8]> {
     line.as_bytes().split(|byte| *byte == b'=').next()
 }

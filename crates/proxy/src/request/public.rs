@@ -42,7 +42,7 @@ impl ProxyRequest {
         }
         fields.remove(IF_MODIFIED_SINCE);
         if let Some(sent) = fields.remove(IF_NONE_MATCH)
-            && let Some(tags) = sent.to_str().ok().and_then(|tags| public.stored_tags(tags))
+            && let Some(tags) = sent.to_str().ok().and_then(|tags| public.stored_etags(tags))
             && let Ok(tags) = HeaderValue::try_from(tags)
         {
             fields.insert(IF_NONE_MATCH, tags);

@@ -6,7 +6,7 @@ use http::{HeaderMap, Method, Uri};
 use crate::route::{MirrorRouting, Route};
 
 /// The query parameters of a URL presigned with AWS Signature Version 2.
-const OF_VERSION_2: [&str; 3] = ["AWSAccessKeyId=", "Signature=", "Expires="];
+const V2_PARAMETERS: [&str; 3] = ["AWSAccessKeyId=", "Signature=", "Expires="];
 
 /// Removes an S3 signature from a request's headers and query, so that the hub mirror treats the request as anonymous.
 pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut HeaderMap) {
@@ -36,14 +36,14 @@ fn without_signature(uri: &Uri) -> Option<Uri> {
     let is_of_version_4 = |parameter: &str| begins_with(parameter.as_bytes(), "X-Amz-");
     if !parameters
         .clone()
-        .any(|parameter| is_of_version_4(parameter) || parameter.starts_with(OF_VERSION_2[0]))
+        .any(|parameter| is_of_version_4(parameter) || parameter.starts_with(V2_PARAMETERS[0]))
     {
         return None;
     }
     let others: Vec<_> = parameters
         .filter(|parameter| {
             !is_of_version_4(parameter)
-                && !OF_VERSION_2.iter().any(|name| parameter.starts_with(name))
+                && !V2_PARAMETERS.iter().any(|name| parameter.starts_with(name))
         })
         .collect();
     let separator = if others.is_empty() { "" } else { "?" };

@@ -3,13 +3,13 @@ use http::{HeaderName, HeaderValue};
 
 /// The header that carries the [`StripeRole`] in requests between members. It has the `x-forwarded-` prefix because earlier releases strip
 /// such headers from client requests too. With any other name, they would relay a value forged by a client.
-pub(crate) const STRIPE: HeaderName = HeaderName::from_static("x-forwarded-stripe");
+pub(crate) const STRIPE_ROLE_HEADER: HeaderName = HeaderName::from_static("x-forwarded-stripe");
 /// The header that carries the [`StripeLayout`] in a response to a member. Such a response has the headers for the whole body, but no
 /// content.
-pub(crate) const STRIPED: HeaderName = HeaderName::from_static("straightway-striped");
+pub(crate) const STRIPE_LAYOUT_HEADER: HeaderName = HeaderName::from_static("straightway-striped");
 /// Request header with which a member marks an `only-if-cached` request as likely to miss. A miss then returns 204 and is not counted as an
 /// error.
-pub(crate) const OPTIONAL: HeaderName = HeaderName::from_static("straightway-optional");
+pub(crate) const OPTIONAL_HEADER: HeaderName = HeaderName::from_static("straightway-optional");
 
 /// The purpose of a request for a striped body (one whose slices are spread across cluster members).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl StripeRole {
     }
 
     /// Whether this is a control request about a member's slices, rather than a read of the body.
-    pub(crate) fn is_call(self) -> bool {
+    pub(crate) fn is_control(self) -> bool {
         !matches!(self, Self::None | Self::TakesHead | Self::Slice { .. })
     }
 }

@@ -37,19 +37,21 @@ impl FromStr for OriginAddress {
         if text.starts_with('/')
             || text.split('/').next().is_some_and(|first| matches!(first, "." | ".."))
         {
-            return folder(text);
+            return parse_folder(text);
         }
         if text.starts_with('~') {
             return Err(format!(
                 "{text:?} begins with ~, which only a shell replaces; write the whole path of the folder"
             ));
         }
-        let Some((scheme, rest)) = text.split_once("://") else { return without_scheme(text) };
+        let Some((scheme, rest)) = text.split_once("://") else {
+            return parse_without_scheme(text);
+        };
         match scheme.to_ascii_lowercase().as_str() {
-            "http" => server(Scheme::HTTP, rest),
-            "https" => server(Scheme::HTTPS, rest),
+            "http" => parse_server(Scheme::HTTP, rest),
+            "https" => parse_server(Scheme::HTTPS, rest),
             "file" => match percent_decode_str(rest).decode_utf8() {
-                Ok(path) if path.starts_with('/') => folder(&path),
+                Ok(path) if path.starts_with('/') => parse_folder(&path),
                 _ => Err(format!(
                     "{text:?} is no folder of this machine; write file:///srv/files or /srv/files"
                 )),
@@ -62,19 +64,19 @@ impl FromStr for OriginAddress {
 }
 
 /// Parses a folder origin. The path is made absolute, because it becomes part of the cache keys.
-fn folder(text: &str) -> Result<OriginAddress, String> {
+fn parse_folder(text: &str) -> Result<OriginAddress, String> {
     std::path::absolute(text)
         .map(OriginAddress::Folder)
         .map_err(|error| format!("the folder {text:?} has no absolute path: {error}"))
 }
 
-fn without_scheme(text: &str) -> Result<OriginAddress, String> {
+fn parse_without_scheme(text: &str) -> Result<OriginAddress, String> {
     let authority = text.split(['/', '?', '#']).next().unwrap_or_default();
     let host = authority.rsplit('@').next().unwrap_or_default();
     let has_port = host.rsplit_once(':').is_some_and(|(_, port)| is_number(port));
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     if has_port || is_address || host.eq_ignore_ascii_case("localhost") {
-        return server(Scheme::HTTP, text);
+        return parse_server(Scheme::HTTP, text);
     }
     let text = &text[authority.len() - host.len()..];
     Err(format!(
@@ -87,7 +89,7 @@ fn is_number(text: &str) -> bool {
 }
 
 /// Parses the part of an origin URL after `scheme://`. Error messages never include a password.
-fn server(scheme: Scheme, rest: &str) -> Result<OriginAddress, String> {
+fn parse_server(scheme: Scheme, rest: &str) -> Result<OriginAddress, String> {
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if authority.contains('@') {
         return Err("the URL holds a user name or password; leave it out, and set the Authorization header of a \
@@ -105,14 +107,14 @@ fn server(scheme: Scheme, rest: &str) -> Result<OriginAddress, String> {
         ));
     }
     Ok(OriginAddress::Server {
-        authority: normal_authority(&scheme, authority)?,
+        authority: normalize_authority(&scheme, authority)?,
         path: (!path.is_empty()).then(|| checked_path(path)).transpose()?,
         scheme,
     })
 }
 
 /// Parses and normalizes `host[:port]`: lowercases the host and drops the scheme's default port.
-fn normal_authority(scheme: &Scheme, text: &str) -> Result<Authority, String> {
+fn normalize_authority(scheme: &Scheme, text: &str) -> Result<Authority, String> {
     let refused = || {
         format!(
             "{text:?} is no host; write a name or address, and a port if need be, such as files.example:8080"

@@ -17,9 +17,9 @@ impl Route {
         let path = located.place.path.as_str();
         let mut names = match &located.elsewhere {
             None => self.aliases_at_origin(path),
-            Some(url) => match self.below_origin(url) {
+            Some(url) => match self.relative_to_origin(url) {
                 Some(rest) => self.aliases_at_origin(rest.split('?').next().unwrap_or_default()),
-                None => vec![preset.path_on(&plain_host(url), path)],
+                None => vec![preset.path_on(&normalize_host(url), path)],
             },
         };
         // The origin's index vouches for the file, so it belongs to the package that its path names.
@@ -77,7 +77,7 @@ impl Route {
 }
 
 /// Returns the normalized `host[:port]` of `url`, without a trailing dot, a default port or leading zeros in the port.
-pub(super) fn plain_host(url: &Uri) -> String {
+pub(super) fn normalize_host(url: &Uri) -> String {
     let name = url.host().unwrap_or_default().trim_end_matches('.');
     let host = url.port_u16().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));
     without_default_port(&host, url.scheme_str().unwrap_or_default()).to_owned()

@@ -23,7 +23,7 @@ pub(crate) enum ServerTrust {
 impl RouteSettings {
     /// Checks whether the route may contact the server of `url`, a link or redirect from its origin. Returns the reason, or `None` if the
     /// server is forbidden.
-    pub(crate) fn reach(&self, url: &Uri) -> Option<ServerTrust> {
+    pub(crate) fn trust_for(&self, url: &Uri) -> Option<ServerTrust> {
         let scheme = url.scheme()?;
         let authority = url.authority()?;
         if authority.as_str().contains('@') {
@@ -169,7 +169,7 @@ mod tests {
             ("ftp://other.example/a", None),
             ("/a", None),
         ] {
-            assert_eq!(route.reach(&url.parse().expect(url)), expected, "{url}");
+            assert_eq!(route.trust_for(&url.parse().expect(url)), expected, "{url}");
         }
     }
 

@@ -13,11 +13,12 @@ use super::settings::{BucketSettings, HostHeader, OriginAddress, QueryRule};
 use super::{Route, spelling};
 
 /// The bytes that AWS Signature Version 4 percent-encodes. All servers decode this form the same way, even if the text contains `+`.
-const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const QUERY_ENCODE_SET: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The bytes that AWS Signature Version 4 percent-encodes in a path, where `/` stays literal.
-const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
+const PATH_ENCODE_SET: &AsciiSet = &QUERY_ENCODE_SET.remove(b'/');
 /// The client request headers allowed on a bucket route, in addition to `straightway-*` headers.
-const KEPT_FIELDS: [&str; 12] = [
+const ALLOWED_HEADERS: [&str; 12] = [
     "accept-encoding",
     "cache-control",
     "host",
@@ -78,8 +79,10 @@ impl Route {
         index: usize,
         target: &PathAndQuery,
     ) -> Result<PathAndQuery, NoObject> {
-        self.below(index, target.path()).filter(|name| is_name(name)).ok_or(NoObject::Path)?;
-        let mut sent = respelled(target.path(), IN_PATH);
+        self.strip_base_path(index, target.path())
+            .filter(|name| is_valid_object_name(name))
+            .ok_or(NoObject::Path)?;
+        let mut sent = normalize_encoding(target.path(), PATH_ENCODE_SET);
         let mut separator = "?";
         // An empty parameter counts too, because it would give the object a further key.
         for parameter in target.query().into_iter().flat_map(|query| query.split('&')) {
@@ -89,7 +92,12 @@ impl Route {
             {
                 return Err(NoObject::Query);
             }
-            sent.extend([separator, &respelled(name, IN_QUERY), "=", &respelled(value, IN_QUERY)]);
+            sent.extend([
+                separator,
+                &normalize_encoding(name, QUERY_ENCODE_SET),
+                "=",
+                &normalize_encoding(value, QUERY_ENCODE_SET),
+            ]);
             separator = "&";
         }
         sent.parse().map_err(|_| NoObject::Path)
@@ -115,24 +123,28 @@ impl Route {
         next: Option<&str>,
     ) -> Result<FolderQuery, NoObject> {
         let target = self.target("", uri).path_and_query;
-        let is_folder =
-            |rest: &&str| rest.is_empty() || rest.strip_suffix('/').is_some_and(is_name);
-        self.below(0, target.path()).filter(is_folder).ok_or(NoObject::Path)?;
+        let is_folder = |rest: &&str| {
+            rest.is_empty() || rest.strip_suffix('/').is_some_and(is_valid_object_name)
+        };
+        self.strip_base_path(0, target.path()).filter(is_folder).ok_or(NoObject::Path)?;
         let path = target.path().strip_prefix('/').ok_or(NoObject::Path)?;
         let parts = if self.is_virtual_host(0) { Some(("", path)) } else { path.split_once('/') };
         let (bucket, prefix) = parts.ok_or(NoObject::Path)?;
         let next = next.map(|next| {
-            format!("continuation-token={}&", percent_encode(next.as_bytes(), IN_QUERY))
+            format!("continuation-token={}&", percent_encode(next.as_bytes(), QUERY_ENCODE_SET))
         });
-        let bucket = respelled(bucket, IN_PATH);
+        let bucket = normalize_encoding(bucket, PATH_ENCODE_SET);
         let next = next.unwrap_or_default();
-        let target = format!("/{bucket}?{next}list-type=2&prefix={}", respelled(prefix, IN_QUERY));
+        let target = format!(
+            "/{bucket}?{next}list-type=2&prefix={}",
+            normalize_encoding(prefix, QUERY_ENCODE_SET)
+        );
         let prefix = percent_decode_str(prefix).decode_utf8_lossy().into_owned();
         Ok(FolderQuery { target: target.parse().map_err(|_| NoObject::Query)?, prefix })
     }
 
     /// Strips the base path of the origin at `index`, and the following slash, from `path`.
-    fn below<'a>(&self, index: usize, path: &'a str) -> Option<&'a str> {
+    fn strip_base_path<'a>(&self, index: usize, path: &'a str) -> Option<&'a str> {
         path.strip_prefix(self.places.get(index)?.base.trim_end_matches('/'))?.strip_prefix('/')
     }
 
@@ -144,27 +156,28 @@ impl Route {
             _ => "",
         };
         let stated = self.settings.bucket.as_ref().and_then(|bucket| bucket.is_virtual_host);
-        stated.unwrap_or_else(|| is_bucket_of_aws(host))
+        stated.unwrap_or_else(|| is_aws_bucket_host(host))
     }
 }
 
 /// Normalizes the percent-encoding of the path in `key[start..]`, because clients differ in which characters they encode.
-pub(super) fn respell_from(key: &mut String, start: usize) {
-    if let Some(path) = key.get(start..).map(|path| respelled(path, IN_PATH)) {
+pub(super) fn normalize_encoding_from(key: &mut String, start: usize) {
+    if let Some(path) = key.get(start..).map(|path| normalize_encoding(path, PATH_ENCODE_SET)) {
         key.replace_range(start.., &path);
     }
 }
 
 /// Percent-encodes an object name for use in a URL path.
-pub(crate) fn path_of_name(name: &str) -> impl fmt::Display {
-    percent_encode(name.as_bytes(), IN_PATH)
+pub(crate) fn encode_object_name(name: &str) -> impl fmt::Display {
+    percent_encode(name.as_bytes(), PATH_ENCODE_SET)
 }
 
 impl BucketSettings {
     /// Removes the client's credentials, and any headers that could change the S3 operation. All clients then send equivalent requests and
     /// can share cached responses.
-    pub(crate) fn limit_fields(headers: &mut HeaderMap) {
-        let is_kept = |name: &str| KEPT_FIELDS.contains(&name) || name.starts_with("straightway-");
+    pub(crate) fn retain_allowed_headers(headers: &mut HeaderMap) {
+        let is_kept =
+            |name: &str| ALLOWED_HEADERS.contains(&name) || name.starts_with("straightway-");
         let others: Vec<HeaderName> =
             headers.keys().filter(|name| !is_kept(name.as_str())).cloned().collect();
         for name in others {
@@ -173,20 +186,20 @@ impl BucketSettings {
     }
 }
 
-fn respelled(text: &str, escaped: &'static AsciiSet) -> String {
+fn normalize_encoding(text: &str, escaped: &'static AsciiSet) -> String {
     percent_encode(&percent_decode_str(text).collect::<Vec<_>>(), escaped).to_string()
 }
 
 /// Whether `path` is an unambiguous object name. Empty and dot segments are rejected, because some servers merge slashes and resolve dots.
-fn is_name(path: &str) -> bool {
+fn is_valid_object_name(path: &str) -> bool {
     let is_plain =
         |name: &str| !name.contains(char::is_control) && !name.split('/').any(str::is_empty);
     percent_decode_str(path).decode_utf8().is_ok_and(|name| is_plain(&name))
-        && spelling::is_resolved(path)
+        && spelling::has_no_dot_segments(path)
 }
 
 /// Whether a host is like `BUCKET.s3.REGION.amazonaws.com`.
-fn is_bucket_of_aws(host: &str) -> bool {
+fn is_aws_bucket_host(host: &str) -> bool {
     let host = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com");
     // The endpoints of private networks have labels before `s3` in both styles.
     host.filter(|host| host.rsplit('.').next() != Some("vpce")).is_some_and(|host| {

@@ -14,7 +14,7 @@ impl Route {
         if path.is_none()
             && let Some((scheme @ ("http" | "https"), authority)) =
                 url.scheme_str().zip(url.authority())
-            && matches!(self.settings.reach(url), None | Some(ServerTrust::Public))
+            && matches!(self.settings.trust_for(url), None | Some(ServerTrust::Public))
         {
             let host = authority.as_str().rsplit('@').next().unwrap_or_default();
             let server = format!("{scheme}://{host}");

@@ -8,12 +8,12 @@ use http::{HeaderName, Uri};
 use super::{Route, Target, without_default_port};
 
 /// The route-relative path that a node requests to detect whether its origin is another Straightway mirror. Such a mirror responds with the
-/// [`MIRROR_URL`] header.
-pub(crate) const CENTRE_PROBE: &str = "-/straightway";
+/// [`MIRROR_URL_HEADER`] header.
+pub(crate) const CENTRE_PROBE_PATH: &str = "-/straightway";
 /// The response header in which a mirror reports the base URL of its links.
-pub(crate) const MIRROR_URL: HeaderName = HeaderName::from_static("straightway-mirror");
+pub(crate) const MIRROR_URL_HEADER: HeaderName = HeaderName::from_static("straightway-mirror");
 /// Minimum interval between checks of whether the origin is another Straightway mirror.
-const FINDING_LIFETIME: Duration = Duration::from_mins(1);
+const PROBE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The two addresses of a *centre*: another node's mirror that is this mirror's origin. Both end with a slash.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) struct OriginFinding {
 impl Centre {
     /// Rewrites a `link` from the upstream mirror's public base URL to its configured origin URL. Also accepts the public path on the
     /// origin's host, which results from resolving a relative link. Returns `None` for other links.
-    fn at_origin(&self, link: &Uri) -> Option<Uri> {
+    fn rewrite_to_origin(&self, link: &Uri) -> Option<Uri> {
         let target = link.path_and_query()?.as_str();
         let rest = target.strip_prefix(self.public.path())?;
         let is_public = if host_of(link) == host_of(&self.origin) {
@@ -64,7 +64,7 @@ impl Route {
     /// service.
     pub(crate) fn needs_centre_probe(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| !mirror.is_public)
-            && self.finding.lock().noted.is_none_or(|noted| noted.elapsed() >= FINDING_LIFETIME)
+            && self.finding.lock().noted.is_none_or(|noted| noted.elapsed() >= PROBE_INTERVAL)
     }
 
     /// Records whether the origin is itself a Straightway mirror. `centre` holds that mirror's addresses, or `None` if none was detected.
@@ -86,7 +86,7 @@ impl Route {
         let centre = centres.find(|Centre { origin, .. }| {
             self.needs_centre_probe()
                 && self.is_origin(origin)
-                && self.below_origin(origin) == Some("")
+                && self.relative_to_origin(origin) == Some("")
         });
         self.finding.lock().centre = centre;
     }
@@ -104,10 +104,10 @@ impl Route {
         finding.noted.is_none() && finding.attempted.is_none()
     }
 
-    /// Records an attempt to probe the origin. Returns `false`, and records nothing, if the previous attempt was within `FINDING_LIFETIME`.
-    pub(crate) fn note_probe_attempt(&self) -> bool {
+    /// Records an attempt to probe the origin. Returns `false`, and records nothing, if the previous attempt was within `PROBE_INTERVAL`.
+    pub(crate) fn try_begin_probe(&self) -> bool {
         let mut finding = self.finding.lock();
-        let is_due = finding.attempted.is_none_or(|last| last.elapsed() >= FINDING_LIFETIME);
+        let is_due = finding.attempted.is_none_or(|last| last.elapsed() >= PROBE_INTERVAL);
         if is_due {
             finding.attempted = Some(Instant::now());
         }
@@ -117,14 +117,19 @@ impl Route {
     /// If `url` is under an upstream Straightway mirror's public address, replaces that address with the configured origin. Returns other
     /// URLs unchanged.
     pub(crate) fn with_configured_address(&self, url: Uri) -> Uri {
-        self.finding.lock().centre.as_ref().and_then(|centre| centre.at_origin(&url)).unwrap_or(url)
+        self.finding
+            .lock()
+            .centre
+            .as_ref()
+            .and_then(|centre| centre.rewrite_to_origin(&url))
+            .unwrap_or(url)
     }
 
     /// Returns the request target for fetching `url` through the centre (an upstream Straightway mirror). `url` may be on another host, or
     /// under the centre's public address.
     pub(crate) fn target_at_centre(&self, url: &Uri) -> Option<Target> {
         let url = self.with_configured_address(url.clone());
-        if let Some(rest) = self.below_origin(&url) {
+        if let Some(rest) = self.relative_to_origin(&url) {
             return self.target_below(rest);
         }
         let preset = self.settings.mirror.as_ref()?.preset;
@@ -225,7 +230,7 @@ mod tests {
     fn a_silent_origin_is_awaited_once_and_may_still_be_a_centre() {
         let route = unprobed("http://c/npm");
         assert!(route.waits_for_probe());
-        assert!(route.note_probe_attempt());
+        assert!(route.try_begin_probe());
         assert!(!route.waits_for_probe());
         assert!(route.needs_centre_probe());
     }

@@ -8,13 +8,13 @@ impl Routes {
     /// `typed` itself.
     pub fn identities(&self, typed: &str) -> Vec<String> {
         let (url, query) = typed.split_once('?').unwrap_or((typed, ""));
-        let query = spelling::query(query).map(|query| format!("?{query}"));
+        let query = spelling::normalize_query(query).map(|query| format!("?{query}"));
         let query = query.unwrap_or_else(|| typed[url.len()..].to_owned());
         let mut found = Vec::new();
         for route in self.all.iter().filter(|_| !typed.contains('#')) {
             let inherited = route.inherited_key(url);
             found.extend(
-                route.respelled(inherited.as_deref().unwrap_or(url)).map(|url| url + &query),
+                route.normalize_url(inherited.as_deref().unwrap_or(url)).map(|url| url + &query),
             );
         }
         found.retain(|spelling| spelling != typed);
@@ -42,7 +42,7 @@ impl Route {
     }
 
     /// The key prefixes of the branches, tags and indexes that a successful write to this path may have changed.
-    pub(crate) fn changed_by(&self, path: &str) -> Vec<String> {
+    pub(crate) fn prefixes_changed_by(&self, path: &str) -> Vec<String> {
         let (Some(mirror), Some(root)) = (&self.settings.mirror, self.root()) else {
             return Vec::new();
         };
@@ -53,7 +53,7 @@ impl Route {
 
     /// Normalizes `url`, which has no query, to the form used in cache keys. Returns `None` unless this route is a mirror that could cache
     /// the URL.
-    fn respelled(&self, url: &str) -> Option<String> {
+    fn normalize_url(&self, url: &str) -> Option<String> {
         let preset = self.settings.mirror.as_ref()?.preset;
         if let Some((_, rest)) = self.split_key(url) {
             let path = spelling::path(rest);
@@ -61,7 +61,7 @@ impl Route {
             return Some(format!("{}{path}", &url[..url.len() - rest.len()]));
         }
         let parsed: Uri = url.parse().ok()?;
-        self.settings.reach(&parsed)?;
+        self.settings.trust_for(&parsed)?;
         let server = url.strip_suffix(parsed.path())?;
         Some(format!("{server}{}", spelling::path(parsed.path())))
     }

@@ -60,7 +60,12 @@ impl Route {
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         // The origin would not get the parameters that the route drops, and would redirect again.
         let mut kept = String::new();
-        query::push(&mut kept, url.query(), &self.settings.query, &self.settings.unkeyed_query);
+        query::push_filtered(
+            &mut kept,
+            url.query(),
+            &self.settings.query,
+            &self.settings.unkeyed_query,
+        );
         format!("{guard}{path}{query}{fragment}")
             .try_into()
             .ok()

@@ -55,7 +55,7 @@ pub(crate) struct ClientSpelling {
 
 impl LocatedResource {
     /// The path to send to the origin: the client's original form if it was preserved, or else the normalized path.
-    pub(crate) fn spelled_path(&self) -> &str {
+    pub(crate) fn upstream_path(&self) -> &str {
         self.spelled.as_ref().map_or(&self.place.path, |spelled| &spelled.path)
     }
 
@@ -83,13 +83,13 @@ impl LocatedResource {
 
 impl RouteSettings {
     /// Returns a placeholder origin for an offline mirror that has no URL. Its `.invalid` host never resolves (RFC 2606).
-    fn nowhere(preset: &dyn Preset) -> Result<OriginAddress, String> {
+    fn placeholder_origin(preset: &dyn Preset) -> Result<OriginAddress, String> {
         format!("https://{}.invalid", preset.about().name).parse()
     }
 
     /// Gives a mirror that has no URL and a non-default path its own placeholder origin. Otherwise it would share cache entries with the
     /// mirror at the default path.
-    pub(super) fn set_apart(&mut self) {
+    pub(super) fn make_placeholder_unique(&mut self) {
         let Some(about) = self
             .mirror
             .as_ref()
@@ -134,7 +134,7 @@ impl RouteSettings {
         let is_public = origins.is_empty();
         match about.service {
             Service::Public { origin, .. } if is_public => origins.push(origin.parse()?),
-            Service::Given { .. } if is_public => origins.push(Self::nowhere(preset)?),
+            Service::Given { .. } if is_public => origins.push(Self::placeholder_origin(preset)?),
             _ => {}
         }
         let mut typed_paths = Vec::new();
@@ -168,7 +168,7 @@ impl Routes {
             let Some(mirror) = &route.settings.mirror else { return false };
             let reach = route
                 .settings
-                .reach(&url)
+                .trust_for(&url)
                 .or(route.url_of(key).starts_with(&route.key_start).then_some(ServerTrust::Origin));
             // The keys of blobs continue the root of their service. Only pages end with a slash, and no link leads to one.
             let may_be_page =
@@ -223,14 +223,14 @@ impl Route {
         let preset = mirror.preset;
         let is_simple = spelling::is_simple(typed);
         let path = if is_simple { typed.into() } else { spelling::path(typed) };
-        let query = typed_query.and_then(spelling::query);
+        let query = typed_query.and_then(spelling::normalize_query);
         let mut place = read(&path, query.as_deref())?;
         if place.host.is_some() {
             self.move_to_origin(preset, &mut place);
         }
         let is_usual = is_simple && query.as_deref() == typed_query;
         // The answer is stored for all spellings, so the origin gets only those that real clients need.
-        let mut spelled = if is_usual || query.is_none() && spelling::escapes_a_word(typed) {
+        let mut spelled = if is_usual || query.is_none() && spelling::has_needless_escape(typed) {
             None
         } else {
             // Unless a spelling hides from the preset what it would change, such as a host.
@@ -246,16 +246,17 @@ impl Route {
             place.path = usual;
         }
         let resource = preset.classify(&place.path, accept).filter(|resource| {
-            (is_simple || spelling::is_resolved(&place.path))
-                && (!resource.is_guessed || place.host.is_none() && self.opens_all_pages(mirror))
+            (is_simple || spelling::has_no_dot_segments(&place.path))
+                && (!resource.is_guessed || place.host.is_none() && self.allows_all_pages(mirror))
         });
         let host = place.host.clone();
-        let Some(mut located) = resource.and_then(|resource| self.located(mirror, place, resource))
+        let Some(mut located) =
+            resource.and_then(|resource| self.locate_resource(mirror, place, resource))
         else {
             return Some(host.map_or(MirrorRouting::Passed, MirrorRouting::Refused));
         };
-        if let Some(as_typed) =
-            spelled.and_then(|as_typed| self.located(mirror, as_typed, located.resource.clone()))
+        if let Some(as_typed) = spelled
+            .and_then(|as_typed| self.locate_resource(mirror, as_typed, located.resource.clone()))
         {
             located.target.path_and_query = as_typed.target.path_and_query;
             located.elsewhere = as_typed.elsewhere;
@@ -264,7 +265,7 @@ impl Route {
                 key: as_typed.target.key,
             }));
         }
-        located.is_ambiguous = !preset.is_unambiguous(located.spelled_path());
+        located.is_ambiguous = !preset.is_unambiguous(located.upstream_path());
         Some(MirrorRouting::Cached(Box::new(located)))
     }
 
@@ -273,7 +274,7 @@ impl Route {
         let below = place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
             let scheme = self.scheme_of(&host.parse().ok()?);
             let url = format!("{scheme}://{host}{}{}", preset.base_of_others(), place.path);
-            self.below_origin(&url.parse().ok()?).map(str::to_owned)
+            self.relative_to_origin(&url.parse().ok()?).map(str::to_owned)
         });
         if let Some(path) = below {
             place.host = None;
@@ -283,16 +284,20 @@ impl Route {
 
     /// Whether clients may read arbitrary pages under the origin URL. If the route has its own credentials, this requires the configured
     /// URL to include a folder.
-    fn opens_all_pages(&self, mirror: &MirrorSettings) -> bool {
+    fn allows_all_pages(&self, mirror: &MirrorSettings) -> bool {
         let named = mirror.origin_path.trim_end_matches('/');
         self.settings.credentials.is_none()
             || !named.is_empty() && mirror.preset.base(named).trim_end_matches('/') == named
     }
 
     /// Returns a copy of the resource `located` with its path replaced by `path`, and its cache key recomputed.
-    pub(crate) fn moved(&self, located: &LocatedResource, path: String) -> Option<LocatedResource> {
+    pub(crate) fn relocate(
+        &self,
+        located: &LocatedResource,
+        path: String,
+    ) -> Option<LocatedResource> {
         let place = Place { path, ..located.place.clone() };
-        self.located(self.settings.mirror.as_ref()?, place, located.resource.clone())
+        self.locate_resource(self.settings.mirror.as_ref()?, place, located.resource.clone())
     }
 
     /// Returns the resource with its path spelled as the service's official clients would send it. Returns `None` if the request already
@@ -301,13 +306,13 @@ impl Route {
         let preset = self.settings.mirror.as_ref()?.preset;
         let path = &located.place.path;
         let usual = preset.usual_spelling(path).unwrap_or_else(|| path.clone());
-        let is_other = !usual.eq_ignore_ascii_case(located.spelled_path())
+        let is_other = !usual.eq_ignore_ascii_case(located.upstream_path())
             && preset.is_unambiguous(&usual)
             && !located.resource.is_located_by_index;
-        is_other.then(|| self.moved(located, usual))?
+        is_other.then(|| self.relocate(located, usual))?
     }
 
-    fn located(
+    fn locate_resource(
         &self,
         mirror: &MirrorSettings,
         place: Place,
@@ -336,12 +341,13 @@ impl Route {
         let root = format!("{scheme}://{host}{}", mirror.preset.base_of_others());
         let mut key = format!("{root}{}{query}", place.path);
         let url: Uri = key.parse().ok()?;
-        self.settings.reach(&url)?;
+        self.settings.trust_for(&url)?;
         let is_of_preset = matches!(mirror.preset.about().service,
             Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
         let is_named = is_of_preset || self.settings.allowed_scheme(&authority).is_some();
         // The route's credentials must not open other paths of the origin's server to clients.
-        let needs_link = self.below_origin(&url).is_none() && (!is_named || self.is_origin(&url));
+        let needs_link =
+            self.relative_to_origin(&url).is_none() && (!is_named || self.is_origin(&url));
         if resource.is_located_by_index
             || needs_link && mirror.preset.lookups(&place.path, "").is_empty()
         {
@@ -369,7 +375,7 @@ impl Route {
         let preset = self.settings.mirror.as_ref()?.preset;
         let route_path = &self.settings.path;
         let url = &self.with_configured_address(url.clone());
-        if let Some(rest) = self.below_origin(url) {
+        if let Some(rest) = self.relative_to_origin(url) {
             // Two slashes would begin a host.
             return Some(format!("{route_path}{rest}")).filter(|path| !path.starts_with("//"));
         }
@@ -388,7 +394,7 @@ impl Route {
 
     /// Returns the path and query of `url` relative to an origin's base path, or `None` if `url` is outside all origins. Ignores the
     /// scheme, because a server behind a reverse proxy may put the wrong scheme in its links.
-    pub(super) fn below_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
+    pub(super) fn relative_to_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
         let scheme = url.scheme()?;
         let target = url.path_and_query()?.as_str();
         let named = without_default_port(url.authority()?.as_str(), scheme.as_str());
@@ -401,7 +407,7 @@ impl Route {
 
     /// Whether `url` is on one of the route's origin servers, and so may receive credentials.
     pub(crate) fn is_origin(&self, url: &Uri) -> bool {
-        self.settings.reach(url) == Some(ServerTrust::Origin)
+        self.settings.trust_for(url) == Some(ServerTrust::Origin)
     }
 
     fn origin_scheme(&self, authority: &Authority) -> Option<Scheme> {

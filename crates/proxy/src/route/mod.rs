@@ -47,9 +47,9 @@ use crate::signing::KeyCache;
 
 pub(crate) use allow::{ServerTrust, is_public};
 pub use bucket::NoObject;
-pub(crate) use bucket::{FolderQuery, path_of_name};
+pub(crate) use bucket::{FolderQuery, encode_object_name};
 use centre::OriginFinding;
-pub(crate) use centre::{CENTRE_PROBE, Centre, MIRROR_URL};
+pub(crate) use centre::{CENTRE_PROBE_PATH, Centre, MIRROR_URL_HEADER};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub use keys::MirrorKeys;
 pub(crate) use listing::{FileListing, IndexPage, LifetimeRule};
@@ -68,7 +68,7 @@ pub use transport::{NoProxy, OutgoingProxy, RouteTls};
 pub use typed::ResolvedKey;
 
 /// Bytes of a folder's path that are percent-encoded in a URL.
-const IN_FOLDER: &AsciiSet = &CONTROLS
+const FOLDER_ENCODE_SET: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
     .add(b'#')
@@ -157,12 +157,16 @@ pub struct Target {
 impl Routes {
     /// Makes routes from their settings.
     pub fn new(settings: Vec<RouteSettings>) -> Self {
-        Self::default().followed_by(settings.into_iter().map(Route::new).collect(), Vec::new())
+        Self::default().build_successor(settings.into_iter().map(Route::new).collect(), Vec::new())
     }
 
     /// Builds the routing table that replaces this one on a reload. Route names keep their [IDs](RouteId). `keys[i]` holds the saved cache
     /// key prefixes for `routes[i]`, if any.
-    pub(crate) fn followed_by(&self, routes: Vec<Route>, keys: Vec<Option<MirrorKeys>>) -> Self {
+    pub(crate) fn build_successor(
+        &self,
+        routes: Vec<Route>,
+        keys: Vec<Option<MirrorKeys>>,
+    ) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let mut names = self.names.clone();
@@ -181,7 +185,7 @@ impl Routes {
             None => route.settings.path.len(),
         };
         let longest_path = all.iter().map(deciding).max().unwrap_or(0);
-        let by_path = longest_path > 0 || all.iter().any(|route| route.moves_paths());
+        let by_path = longest_path > 0 || all.iter().any(|route| route.rewrites_path_prefix());
         Self { all, number, longest_path, by_path, names }
     }
 
@@ -225,7 +229,7 @@ impl Routes {
         if !self.by_path {
             return Ok(literal);
         }
-        if literal.is_some_and(|route| route.is_glued(path)) {
+        if literal.is_some_and(|route| route.lacks_slash_after_prefix(path)) {
             return Err(AmbiguousPath);
         }
         if reading::is_literal(path, self.longest_path) {
@@ -236,11 +240,11 @@ impl Routes {
                 let prefix = &route.readings[manner];
                 route.settings.is_for(host)
                     && read.path.starts_with(prefix)
-                    && route.settings.fits_pattern(&read.path, prefix.len())
+                    && route.settings.matches_pattern(&read.path, prefix.len())
             };
             self.all.iter().find(fits).map(Arc::as_ptr) == literal.map(Arc::as_ptr)
         });
-        let stays = literal.is_none_or(|route| route.keeps_inside(path));
+        let stays = literal.is_none_or(|route| route.stays_inside_base_path(path));
         if agrees && stays { Ok(literal) } else { Err(AmbiguousPath) }
     }
 }
@@ -248,13 +252,16 @@ impl Routes {
 impl Route {
     /// Makes a route from its settings.
     pub fn new(mut settings: RouteSettings) -> Self {
-        settings.set_apart();
+        settings.make_placeholder_unique();
         let places: Vec<Place> =
             settings.origins.iter().map(|origin| Place::new(origin, &settings.path)).collect();
         let key_start = match (settings.origins.first(), &settings.host_header) {
             (Some(OriginAddress::Folder(folder)), _) => {
                 let folder = folder.to_string_lossy();
-                format!("file://{}", utf8_percent_encode(folder.trim_end_matches('/'), IN_FOLDER))
+                format!(
+                    "file://{}",
+                    utf8_percent_encode(folder.trim_end_matches('/'), FOLDER_ENCODE_SET)
+                )
             }
             (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Origin) => {
                 format!("{scheme}://{authority}")
@@ -262,11 +269,15 @@ impl Route {
             (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Fixed(host)) => {
                 let host = host.to_str().unwrap_or_default().to_ascii_lowercase();
                 let host = without_default_port(&host, scheme.as_str());
-                let user = if host == authority.as_str() { String::new() } else { user(authority) };
+                let user = if host == authority.as_str() {
+                    String::new()
+                } else {
+                    format_as_userinfo(authority)
+                };
                 format!("{scheme}://{user}{host}")
             }
             (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Client) => {
-                format!("{scheme}://{}", user(authority))
+                format!("{scheme}://{}", format_as_userinfo(authority))
             }
             (None, _) => String::new(),
         };
@@ -319,11 +330,11 @@ impl Route {
             key[self.key_start.len()..].make_ascii_lowercase();
         }
         let start = key.len();
-        push_moved(&mut key, path, &self.settings.path, base);
+        push_with_new_prefix(&mut key, path, &self.settings.path, base);
         if self.settings.bucket.is_some() {
-            bucket::respell_from(&mut key, start + base.len());
+            bucket::normalize_encoding_from(&mut key, start + base.len());
         }
-        query::push(&mut key, query, &self.settings.query, &self.settings.unkeyed_query);
+        query::push_filtered(&mut key, query, &self.settings.query, &self.settings.unkeyed_query);
         let path_and_query = match requested {
             Some(requested) if requested.as_str() == &key[start..] => requested.clone(),
             // A path of nearly 64 KiB may become too long for the type. No origin takes it, and no object has such a key.
@@ -361,7 +372,7 @@ impl Route {
             return first.clone();
         }
         let mut moved = String::with_capacity(first.as_str().len() + to.base.len() + 1);
-        push_moved(&mut moved, first.as_str(), &from.base, &to.base);
+        push_with_new_prefix(&mut moved, first.as_str(), &from.base, &to.base);
         moved
             .parse()
             .or_else(|_| to.base.parse())
@@ -392,33 +403,34 @@ impl Route {
     }
 
     /// Whether any origin replaces the route's path prefix with a base path of its own.
-    fn moves_paths(&self) -> bool {
+    fn rewrites_path_prefix(&self) -> bool {
         self.places.iter().any(|place| place.is_confined)
     }
 
     /// Strips the route's prefix from `path`, but not the prefix's trailing slash. For the route `/files/`, `/files/a` becomes `/a`.
-    fn rest<'a>(&self, path: &'a str) -> &'a str {
+    fn strip_prefix<'a>(&self, path: &'a str) -> &'a str {
         let route_path = &self.settings.path;
         path.get(route_path.strip_suffix('/').unwrap_or(route_path).len()..).unwrap_or_default()
     }
 
     /// Whether `path` extends the route's prefix without a slash, such as `/filesa` for `/files`, while the origin maps that prefix to a
     /// folder. Such a path could bypass the access rules for `/files/a`, or reach a sibling of the folder.
-    fn is_glued(&self, path: &str) -> bool {
-        let rest = self.rest(path);
+    fn lacks_slash_after_prefix(&self, path: &str) -> bool {
+        let rest = self.strip_prefix(path);
         if rest.is_empty() || rest.starts_with('/') || self.settings.path.is_empty() {
             return false;
         }
         // npm writes `/@scope%2fname`. A server that does not take this for a slash could resolve a dot segment out of the folder.
         let has_slash = rest.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("%2f"))
             && reading::is_literal(rest, 0);
-        !has_slash && self.moves_paths()
+        !has_slash && self.rewrites_path_prefix()
     }
 
     /// Whether `path` stays inside each origin's base path, however the origin resolves it. A path that leaves through `..` and comes back
     /// is rejected too, because access was checked for a different path than it resolves to.
-    fn keeps_inside(&self, path: &str) -> bool {
-        !self.moves_paths() || reading::all(self.rest(path)).all(|read| !read.climbs)
+    fn stays_inside_base_path(&self, path: &str) -> bool {
+        !self.rewrites_path_prefix()
+            || reading::all(self.strip_prefix(path)).all(|read| !read.climbs)
     }
 }
 
@@ -464,7 +476,7 @@ impl Place {
 }
 
 /// Formats an origin's address as the `user@` part of a URL. IPv6 brackets are percent-encoded (RFC 3986 §3.2.1).
-fn user(authority: &Authority) -> String {
+fn format_as_userinfo(authority: &Authority) -> String {
     authority.as_str().replace('[', "%5B").replace(']', "%5D") + "@"
 }
 
@@ -484,7 +496,7 @@ fn no_host() -> HeaderValue {
 }
 
 /// Appends a path, with its prefix `from` replaced by `to`.
-fn push_moved(out: &mut String, path: &str, from: &str, to: &str) {
+fn push_with_new_prefix(out: &mut String, path: &str, from: &str, to: &str) {
     // The target of `OPTIONS *` is no path.
     let Some(rest) = path.strip_prefix(from).filter(|_| path.starts_with('/')) else {
         out.push_str(path);

@@ -4,7 +4,7 @@ use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
 use super::pattern::PathPattern;
 
 /// A placeholder for `*`, so that a wildcard pattern can be parsed as an ordinary artifact name.
-const STAR: &str = "zq0star0qz";
+const WILDCARD_PLACEHOLDER: &str = "zq0star0qz";
 /// Maximum number of characters of a repository name or rule to include in an error message.
 const MAX_SHOWN_CHARS: usize = 200;
 
@@ -46,7 +46,7 @@ impl NamePattern {
                 "{typed:?} is no name of a {kind} mirror; write one without a version, with * for any text, or a list of such names"
             )
         };
-        let text = typed.replace('*', STAR);
+        let text = typed.replace('*', WILDCARD_PLACEHOLDER);
         let text = text.strip_prefix(&format!("{kind}:")).unwrap_or(&text);
         let at_origin = preset.name_at_origin(text, origin);
         let whole = match at_origin.unwrap_or(text) {
@@ -58,12 +58,12 @@ impl NamePattern {
                 && !name.repository.contains(|character| "[]{}^$|,;%<>".contains(character))
         });
         let name = name.ok_or_else(refused)?.repository.to_lowercase();
-        let parts: Vec<_> = name.split(STAR).collect();
-        let wildcards = (parts.len() > 1).then(|| PathPattern::of_name(&parts)).transpose()?;
+        let parts: Vec<_> = name.split(WILDCARD_PLACEHOLDER).collect();
+        let wildcards = (parts.len() > 1).then(|| PathPattern::from_parts(&parts)).transpose()?;
         Ok(Self { typed: typed.to_owned(), name, wildcards, is_at_origin: at_origin.is_some() })
     }
 
-    fn fits(&self, preset: &dyn Preset, place: &Place, repository: &str) -> bool {
+    fn matches(&self, preset: &dyn Preset, place: &Place, repository: &str) -> bool {
         let fits = |name: &str| match &self.wildcards {
             Some(pattern) => pattern.fits(name.as_bytes()),
             None => self.name == name,
@@ -83,9 +83,9 @@ impl NameRules {
         let mut names =
             subjects.map(|subject| subject.repository).chain(preset.other_repositories(place));
         names.find_map(|name| {
-            let rule = self.deny.iter().find(|rule| rule.fits(preset, place, &name))?;
-            let name = shown(&name);
-            let rule = shown(&rule.typed);
+            let rule = self.deny.iter().find(|rule| rule.matches(preset, place, &name))?;
+            let name = sanitize_name(&name);
+            let rule = sanitize_name(&rule.typed);
             Some(format!("this mirror does not serve {name}, because its rule deny has {rule}"))
         })
     }
@@ -110,10 +110,11 @@ impl NameRules {
         let allow = self.allow.as_ref()?;
         let bare = without_slash(place).and_then(|bare| preset.subject(&bare));
         let mut names = name.into_iter().chain(bare.map(|subject| subject.repository));
-        let name = names.find(|name| !allow.iter().any(|rule| rule.fits(preset, place, name)))?;
+        let name =
+            names.find(|name| !allow.iter().any(|rule| rule.matches(preset, place, name)))?;
         Some(format!(
             "this mirror does not serve {}, because it is not in its rule allow",
-            shown(&name)
+            sanitize_name(&name)
         ))
     }
 }
@@ -125,7 +126,7 @@ fn without_slash(place: &Place) -> Option<Place> {
 }
 
 /// Makes `name` safe for an error header by truncating it and replacing all but visible ASCII characters with `?`.
-fn shown(name: &str) -> String {
+fn sanitize_name(name: &str) -> String {
     let chars = name.chars().take(MAX_SHOWN_CHARS);
     chars.map(|char| if char.is_ascii_graphic() { char } else { '?' }).collect()
 }

@@ -72,7 +72,7 @@ impl<'a> KeyOwners<'a> {
         // A mirror's keys for other servers always go on behind their URL.
         let server = server_of(url).filter(|_| key.head != url)?;
         let place = if key.form == KeyForm::Blob {
-            all.iter().position(|route| route.keeps_blobs_at(url, server))?
+            all.iter().position(|route| route.stores_blobs_at(url, server))?
         } else {
             self.mirror_of(server, url)?
         };
@@ -103,7 +103,7 @@ impl<'a> KeyOwners<'a> {
 
 impl Routes {
     /// Finds another route that would serve the response that `route` has cached for the origin URL `url`.
-    pub(crate) fn sharing(&self, route: &Route, url: &str) -> Option<&Route> {
+    pub(crate) fn other_route_serving(&self, route: &Route, url: &str) -> Option<&Route> {
         let serves = |other: &&Route| {
             let Some((host, rest)) = other.split_key(url) else { return false };
             let settings = &other.settings;
@@ -112,7 +112,7 @@ impl Routes {
             let host = host.filter(|_| settings.mirror.is_none()).map_or(&*pattern, bare_host);
             let first = self.all.iter().find(|candidate| candidate.settings.takes(host, &path));
             settings.cache
-                && !settings.has_own_keys()
+                && !settings.has_route_scoped_keys()
                 && first.is_some_and(|first| std::ptr::eq(first.as_ref(), *other))
         };
         let mut others = self
@@ -120,7 +120,7 @@ impl Routes {
             .iter()
             .map(|candidate| &**candidate)
             .filter(|candidate| !std::ptr::eq(*candidate, route));
-        others.find(serves).filter(|_| !route.settings.has_own_keys())
+        others.find(serves).filter(|_| !route.settings.has_route_scoped_keys())
     }
 }
 
@@ -149,7 +149,7 @@ impl Route {
     pub(crate) fn client_path(&self, prefix: &str, node: &str) -> Option<String> {
         let (host, rest) = match self.split_key(prefix) {
             Some((host, rest)) => (host, rest.to_owned()),
-            None => (None, self.path_elsewhere(prefix)?),
+            None => (None, self.path_for_other_server(prefix)?),
         };
         let pattern = self.settings.host.as_ref().filter(|pattern| !pattern.fits(bare_host(node)));
         let host = host.map(str::to_owned).or_else(|| pattern.map(ToString::to_string));
@@ -159,7 +159,7 @@ impl Route {
     }
 
     /// Converts a URL prefix on a non-origin server to a path relative to the mirror's route.
-    pub(crate) fn path_elsewhere(&self, url: &str) -> Option<String> {
+    pub(crate) fn path_for_other_server(&self, url: &str) -> Option<String> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let server = server_of(url)?;
         let rest = url[server.len()..].strip_prefix(preset.base_of_others())?;
@@ -167,7 +167,7 @@ impl Route {
     }
 
     /// Whether this route is a mirror that caches blobs from the non-origin `server` under the key prefix `root`.
-    fn keeps_blobs_at(&self, root: &str, server: &str) -> bool {
+    fn stores_blobs_at(&self, root: &str, server: &str) -> bool {
         let (Some(mirror), Ok(url)) = (&self.settings.mirror, root.parse::<Uri>()) else {
             return false;
         };
@@ -176,7 +176,7 @@ impl Route {
             Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
         mirror.preset.about().has_large_files
             && root[server.len()..] == *mirror.preset.base_of_others()
-            && (is_of_preset || self.settings.reach(&url) == Some(ServerTrust::Named))
+            && (is_of_preset || self.settings.trust_for(&url) == Some(ServerTrust::Named))
     }
 }
 

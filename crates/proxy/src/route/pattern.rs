@@ -55,7 +55,7 @@ impl PathPattern {
     }
 
     /// Builds a pattern that matches `parts` in order, with any text between them.
-    pub(super) fn of_name(parts: &[&str]) -> Result<Self, String> {
+    pub(super) fn from_parts(parts: &[&str]) -> Result<Self, String> {
         let mut text = format!("/{}", parts.join("**"));
         while text.contains("***") || text.contains("/**/**/") {
             text = text.replace("***", "**").replace("/**/**/", "/**/");

@@ -9,11 +9,11 @@ impl Route {
     /// Whether this is a `POST` that may need only read permission on the node. Its body can still turn out to be a write, such as a Git
     /// LFS upload.
     pub fn may_only_read(&self, method: &Method, path: &str) -> bool {
-        self.is_query(method, path) || self.git_post(method, path).is_some()
+        self.is_read_only_post(method, path) || self.git_post(method, path).is_some()
     }
 
     /// Whether this is a read-only `POST`, which needs only read permission on both the node and the service.
-    pub(crate) fn is_query(&self, method: &Method, path: &str) -> bool {
+    pub(crate) fn is_read_only_post(&self, method: &Method, path: &str) -> bool {
         let (Some(mirror), Some(path)) =
             (&self.settings.mirror, path.strip_prefix(&self.settings.path))
         else {

@@ -4,7 +4,12 @@ use percent_encoding::percent_decode_str;
 use super::settings::QueryRule;
 
 /// Appends `?` and the query parameters that `rule` allows or `unkeyed` lists to `out`. Their order and encoding are preserved.
-pub(super) fn push(out: &mut String, query: Option<&str>, rule: &QueryRule, unkeyed: &[String]) {
+pub(super) fn push_filtered(
+    out: &mut String,
+    query: Option<&str>,
+    rule: &QueryRule,
+    unkeyed: &[String],
+) {
     let Some(query) = query else { return };
     let is_kept = |parameter: &str| match rule {
         QueryRule::All => true,
@@ -78,11 +83,11 @@ mod tests {
             (QueryRule::Without(names()), "v", ""),
         ] {
             let mut out = String::new();
-            push(&mut out, Some(query), &rule, &[]);
+            push_filtered(&mut out, Some(query), &rule, &[]);
             assert_eq!(out, expected, "{rule:?} {query}");
         }
         let mut out = String::new();
-        push(&mut out, None, &QueryRule::All, &[]);
+        push_filtered(&mut out, None, &QueryRule::All, &[]);
         assert_eq!(out, "");
     }
 
@@ -96,7 +101,7 @@ mod tests {
         ] {
             let mut out = String::new();
             let unkeyed = [name.to_owned()];
-            push(&mut out, Some(query), &rule, &unkeyed);
+            push_filtered(&mut out, Some(query), &rule, &unkeyed);
             assert_eq!(out, sent);
             remove_unkeyed(&mut out, 0, &unkeyed);
             assert_eq!(out, key);

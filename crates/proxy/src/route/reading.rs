@@ -19,14 +19,14 @@ const DECODES_FIRST: u8 = 1;
 const MERGES_SLASHES: u8 = 2;
 const TAKES_BACKSLASHES: u8 = 4;
 const DROPS_PARAMETERS: u8 = 8;
-const ALL_MANNERS: u8 = 16;
+const FLAG_COMBINATIONS: u8 = 16;
 
 /// Returns `path` decoded and resolved in each of the ways that servers use. The results may contain duplicates.
 pub fn all(path: &str) -> impl Iterator<Item = PathReading> {
-    (0..ALL_MANNERS).map(move |manner| read(path.as_bytes(), manner))
+    (0..FLAG_COMBINATIONS).map(move |manner| interpret_path(path.as_bytes(), manner))
 }
 
-fn read(path: &[u8], manner: u8) -> PathReading {
+fn interpret_path(path: &[u8], manner: u8) -> PathReading {
     let does = |what| manner & what != 0;
     let decoded: Cow<[u8]> =
         if does(DECODES_FIRST) { percent_decode(path).into() } else { path.into() };

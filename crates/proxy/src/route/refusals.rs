@@ -3,7 +3,7 @@ use http::uri::PathAndQuery;
 use http::{Response, Uri};
 use straightway_mirrors::{Origin, Place, Preset};
 
-use super::aliases::plain_host;
+use super::aliases::normalize_host;
 use super::name_rules::NamePattern;
 use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
 use super::{Route, reading, spelling};
@@ -30,12 +30,12 @@ impl Route {
         let rules = mirror.rules.as_ref()?;
         let origin = origin_of(&self.settings, mirror)?;
         // Only this parameter chooses a repository.
-        let query = target.query().and_then(spelling::query);
+        let query = target.query().and_then(spelling::normalize_query);
         let query = query
             .as_deref()
             .and_then(|all| all.split('&').find(|parameter| parameter.starts_with("ns=")));
         let below = target.path().strip_prefix(&self.settings.path).unwrap_or(target.path());
-        readings(mirror.preset, below).into_iter().find_map(|path| {
+        possible_paths(mirror.preset, below).into_iter().find_map(|path| {
             let mut place = if is_forwarded {
                 Place { host: None, path, query: None }
             } else {
@@ -43,7 +43,7 @@ impl Route {
             };
             if let Some(host) = &mut place.host {
                 if let Ok(url) = format!("https://{host}/").parse() {
-                    *host = plain_host(&url);
+                    *host = normalize_host(&url);
                 }
                 self.move_to_origin(mirror.preset, &mut place);
             }
@@ -58,7 +58,7 @@ impl Route {
     pub(crate) fn repositories_in(&self, path: &str) -> Vec<String> {
         let Some(preset) = self.preset() else { return Vec::new() };
         let mut all = Vec::new();
-        for path in readings(preset, path.strip_prefix(&self.settings.path).unwrap_or(path)) {
+        for path in possible_paths(preset, path.strip_prefix(&self.settings.path).unwrap_or(path)) {
             // The hub redirects to this folder for small files.
             let path = path.strip_prefix("api/resolve-cache/").unwrap_or(&path).to_owned();
             let place = Place { host: None, path, query: None };
@@ -74,8 +74,8 @@ impl Route {
     pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
-        let below = self.below_origin(url)?.split('?').next()?;
-        let why = readings(mirror.preset, below).into_iter().find_map(|path| {
+        let below = self.relative_to_origin(url)?.split('?').next()?;
+        let why = possible_paths(mirror.preset, below).into_iter().find_map(|path| {
             rules.denial(mirror.preset, &Place { host: None, path, query: None })
         })?;
         Some(mirror.preset.refusal(below, &why).map(drop))
@@ -88,7 +88,7 @@ fn origin_of<'a>(route: &'a RouteSettings, mirror: &'a MirrorSettings) -> Option
 }
 
 /// Returns the normalized paths that a server could resolve the route-relative path `below` to.
-fn readings(preset: &dyn Preset, below: &str) -> Vec<String> {
+fn possible_paths(preset: &dyn Preset, below: &str) -> Vec<String> {
     let mut paths =
         if spelling::is_simple(below) && !below.contains("//") && !below.starts_with('/') {
             vec![below.to_owned()]

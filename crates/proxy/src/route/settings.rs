@@ -161,7 +161,7 @@ pub struct NextOrigin {
 }
 
 impl NextOrigin {
-    pub(crate) fn follows(self, status: StatusCode) -> bool {
+    pub(crate) fn is_tried_after(self, status: StatusCode) -> bool {
         match status.as_u16() {
             429 | 500..=599 => self.after_failure,
             404 | 410 => self.after_not_found,
@@ -259,7 +259,7 @@ enum KeyHosts {
 }
 
 /// Whether at least one host matches both patterns. `None` matches every host.
-fn meet(first: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
+fn hosts_overlap(first: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
     match (first, other) {
         (None, _) | (_, None) => true,
         (Some(pattern), Some(HostPattern::Exact(host)))
@@ -271,7 +271,7 @@ fn meet(first: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
 }
 
 /// The default caching policy for a route.
-fn policy() -> Policy {
+fn default_policy() -> Policy {
     let mut policy = Policy::default();
     policy.match_language = true;
     policy.match_encoding = true;
@@ -302,11 +302,11 @@ impl RouteSettings {
     pub fn takes(&self, host: &str, path: &str) -> bool {
         path.starts_with(&self.path)
             && self.is_for(host)
-            && self.fits_pattern(path.as_bytes(), self.path.len())
+            && self.matches_pattern(path.as_bytes(), self.path.len())
     }
 
     /// Whether `path` matches the route's wildcard pattern after its first `prefix` bytes. True if the route has no pattern.
-    pub(super) fn fits_pattern(&self, path: &[u8], prefix: usize) -> bool {
+    pub(super) fn matches_pattern(&self, path: &[u8], prefix: usize) -> bool {
         let Some(pattern) = &self.pattern else { return true };
         path.starts_with(b"/") && path.get(prefix.max(1)..).is_some_and(|rest| pattern.fits(rest))
     }
@@ -319,7 +319,7 @@ impl RouteSettings {
 
     /// Whether this is a mirror that identifies itself to the origin with credentials, a client certificate or custom headers. Its cache
     /// keys then include the route, so that other routes cannot share its responses.
-    pub(crate) fn has_own_keys(&self) -> bool {
+    pub(crate) fn has_route_scoped_keys(&self) -> bool {
         self.mirror.is_some()
             && (self.credentials.is_some()
                 || self.tls.as_ref().is_some_and(|tls| tls.identity.is_some())
@@ -329,7 +329,7 @@ impl RouteSettings {
     /// Returns the outgoing proxy to use for `authority`, or `None` to connect directly.
     pub(crate) fn proxy_for(&self, authority: &Authority) -> Option<&Arc<OutgoingProxy>> {
         let is_direct =
-            || self.no_proxy.iter().flatten().any(|pattern| pattern.fits(authority.host()));
+            || self.no_proxy.iter().flatten().any(|pattern| pattern.matches(authority.host()));
         self.proxy.as_ref().filter(|_| !is_direct())
     }
 
@@ -368,7 +368,7 @@ impl RouteSettings {
             return false;
         }
         let (Some((origin, path)), Some((other_origin, other_path))) =
-            (self.place(), other.place())
+            (self.first_origin_parts(), other.first_origin_parts())
         else {
             return false;
         };
@@ -379,25 +379,26 @@ impl RouteSettings {
         let share_hosts = match (self.hosts_in_keys(), other.hosts_in_keys()) {
             (KeyHosts::Origin, KeyHosts::Origin) => true,
             (KeyHosts::Named(hosts), KeyHosts::Named(others)) => {
-                meet(hosts.as_ref(), others.as_ref())
+                hosts_overlap(hosts.as_ref(), others.as_ref())
             }
             _ => false,
         };
         // Of requests for the same host and path, the first route takes all.
         let keeps_path = |route: &Self, path: &str| path == route.path.trim_end_matches('/');
-        let is_apart = (self.host == other.host || self.asks_as_client() && other.asks_as_client())
+        let is_apart = (self.host == other.host
+            || self.forwards_client_host() && other.forwards_client_host())
             && (keeps_path(self, path) && keeps_path(other, other_path)
                 || self.path == other.path && path == other_path);
         share_hosts && !is_apart
     }
 
     /// Whether the origin is sent the host that the client asked for.
-    fn asks_as_client(&self) -> bool {
+    fn forwards_client_host(&self) -> bool {
         self.host_header == HostHeader::Client
     }
 
     /// Scheme, address and path of the first origin, if it is a server.
-    fn place(&self) -> Option<((&Scheme, &Authority), &str)> {
+    fn first_origin_parts(&self) -> Option<((&Scheme, &Authority), &str)> {
         let OriginAddress::Server { scheme, authority, path } = self.origins.first()? else {
             return None;
         };
@@ -405,7 +406,7 @@ impl RouteSettings {
     }
 
     fn hosts_in_keys(&self) -> KeyHosts {
-        match (&self.host_header, self.place()) {
+        match (&self.host_header, self.first_origin_parts()) {
             (HostHeader::Client, _) => KeyHosts::Named(self.host.clone()),
             (HostHeader::Fixed(host), Some(((_, authority), _)))
                 if !host.as_bytes().eq_ignore_ascii_case(authority.as_str().as_bytes()) =>
@@ -427,7 +428,7 @@ impl RouteSettings {
             protocol: None,
             cache: true,
             rewrite_location: true,
-            policy: policy(),
+            policy: default_policy(),
             host_header: HostHeader::default(),
             query: QueryRule::default(),
             request_headers: FieldChanges::default(),

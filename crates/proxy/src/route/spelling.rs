@@ -9,8 +9,10 @@ pub fn path(typed: &str) -> Cow<'_, str> {
     if is_simple(typed) {
         return typed.into();
     }
-    let mut segments: Vec<_> =
-        typed.split('/').map(|segment| respelled(segment, is_plain_in_path, b";\\")).collect();
+    let mut segments: Vec<_> = typed
+        .split('/')
+        .map(|segment| normalize_encoding(segment, is_plain_in_path, b";\\"))
+        .collect();
     // The last one may be the beginning of a name, in a prefix.
     let last = segments.pop();
     segments.retain(|segment| segment != ".");
@@ -20,11 +22,11 @@ pub fn path(typed: &str) -> Cow<'_, str> {
 }
 
 /// Normalizes a query's percent-encoding, and sorts its parameters by name. Returns `None` if there are no parameters.
-pub(super) fn query(typed: &str) -> Option<String> {
+pub(super) fn normalize_query(typed: &str) -> Option<String> {
     let is_plain = |byte: u8| is_unreserved(byte) || b":@/,".contains(&byte);
     let parameters = typed.split('&').filter(|parameter| !parameter.is_empty());
     let mut parameters: Vec<_> =
-        parameters.map(|parameter| respelled(parameter, is_plain, b"=+;")).collect();
+        parameters.map(|parameter| normalize_encoding(parameter, is_plain, b"=+;")).collect();
     // Stable, because the values of one name are a list.
     parameters.sort_by(|a, b| a.split('=').next().cmp(&b.split('=').next()));
     (!parameters.is_empty()).then(|| parameters.join("&"))
@@ -32,7 +34,7 @@ pub(super) fn query(typed: &str) -> Option<String> {
 
 /// Whether `path` has no `.` or `..` segments, even after percent-decoding. A server could resolve such segments to a different resource
 /// than the mirror expects.
-pub(super) fn is_resolved(path: &str) -> bool {
+pub(super) fn has_no_dot_segments(path: &str) -> bool {
     let decoded = percent_decode_str(path).decode_utf8_lossy();
     decoded.split(['/', '\\', ';']).all(|segment| !matches!(segment, "." | ".."))
 }
@@ -56,7 +58,7 @@ pub(super) fn is_simple(path: &str) -> bool {
 }
 
 /// Whether `path` percent-encodes a letter, a digit, `-`, `.` or `_`, such as `%61` for `a`. These characters never need encoding.
-pub(super) fn escapes_a_word(path: &str) -> bool {
+pub(super) fn has_needless_escape(path: &str) -> bool {
     path.split('%').skip(1).any(|rest| {
         let byte = rest.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
         byte.is_some_and(|byte| byte != b'~' && is_unreserved(byte))
@@ -73,7 +75,7 @@ fn is_plain_in_path(byte: u8) -> bool {
 
 /// Normalizes percent-encoding: bytes accepted by `is_plain` are decoded, and all others are encoded with uppercase hex digits. Bytes in
 /// `delimiters` stay encoded or literal, as in the input.
-fn respelled(text: &str, is_plain: impl Fn(u8) -> bool, delimiters: &[u8]) -> String {
+fn normalize_encoding(text: &str, is_plain: impl Fn(u8) -> bool, delimiters: &[u8]) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text.as_bytes();
     let digit =
@@ -110,8 +112,8 @@ mod tests {
         ] {
             assert_eq!(path(typed), expected);
         }
-        assert_eq!(query("z=%61%2b+&&b=2%2f&b=1").as_deref(), Some("b=2/&b=1&z=a%2B+"));
-        assert_eq!(query("&"), None);
+        assert_eq!(normalize_query("z=%61%2b+&&b=2%2f&b=1").as_deref(), Some("b=2/&b=1&z=a%2B+"));
+        assert_eq!(normalize_query("&"), None);
     }
 
     #[test]

@@ -137,7 +137,7 @@ pub enum NoProxy {
 
 impl NoProxy {
     /// Whether this entry matches the host of a URL.
-    pub(crate) fn fits(&self, host: &str) -> bool {
+    pub(crate) fn matches(&self, host: &str) -> bool {
         match self {
             Self::All => true,
             Self::Network(network) => host
@@ -209,7 +209,7 @@ mod tests {
             ("::1", "[::1]", true),
         ] {
             assert_eq!(
-                entry.parse::<NoProxy>().expect(entry).fits(host),
+                entry.parse::<NoProxy>().expect(entry).matches(host),
                 expected,
                 "{entry} {host}"
             );

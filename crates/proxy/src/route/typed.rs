@@ -8,7 +8,8 @@ use crate::key::{KeyForm, ResponseKey};
 
 /// The bytes to percent-encode in a user-supplied path, because they are invalid in a request target. Other bytes stay unchanged, because
 /// cache keys contain the target as the client sent it.
-const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`');
+const TARGET_ENCODE_SET: &AsciiSet =
+    &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`');
 
 /// A route's cache key, with the host and target of a request that maps to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,14 +33,14 @@ impl Routes {
             return None;
         }
         self.resolve_key(typed, node).or_else(|| {
-            let (host, target) = split(typed, node);
-            self.resolve_request(host, target, |route| route.is_named_by(host, node))
+            let (host, target) = split_host_and_target(typed, node);
+            self.resolve_request(host, target, |route| route.is_client_host(host, node))
         })
     }
 
     /// The key prefixes of the responses whose paths or URLs begin with `typed`.
     pub fn resolve_prefix(&self, typed: &str, node: &str) -> Vec<String> {
-        let (host, target) = split(typed, node);
+        let (host, target) = split_host_and_target(typed, node);
         let covers_routes = covers_routes(typed);
         let mut prefixes = Vec::new();
         for route in self.all.iter().filter(|route| route.settings.is_for(bare_host(host))) {
@@ -48,7 +49,7 @@ impl Routes {
             let start = if is_inside { &target } else { route_path };
             if (is_inside || (covers_routes && route_path.starts_with(&target)))
                 && !route.settings.origins.is_empty()
-                && route.is_named_by(host, node)
+                && route.is_client_host(host, node)
                 && let Ok(uri) = start.parse::<Uri>()
             {
                 let mut prefix = route.spelled_key(host, &uri);
@@ -68,13 +69,13 @@ impl Routes {
 
     /// Returns the user-supplied prefix `typed` relative to each route's path, in route order. An entry is `None` if the route is not a
     /// mirror or does not overlap the prefix.
-    pub(crate) fn below_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
-        let (host, target) = split(typed, node);
+    pub(crate) fn relative_to_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
+        let (host, target) = split_host_and_target(typed, node);
         let below = |route: &Route| {
             let settings = &route.settings;
             let is_covered = covers_routes(typed) && settings.path.starts_with(&target);
             let rest = target.strip_prefix(&settings.path).or(is_covered.then_some(""))?;
-            let is_meant = settings.is_for(bare_host(host)) && route.is_named_by(host, node);
+            let is_meant = settings.is_for(bare_host(host)) && route.is_client_host(host, node);
             (settings.mirror.is_some() && is_meant).then(|| rest.to_owned())
         };
         self.all.iter().map(|route| below(route)).collect()
@@ -111,7 +112,7 @@ impl Routes {
 impl Route {
     /// Whether a user-supplied URL with this `host` should be treated as a client URL for this route. This keeps a catch-all route from
     /// mistaking another origin's cache key for a client URL.
-    fn is_named_by(&self, host: &str, node: &str) -> bool {
+    fn is_client_host(&self, host: &str, node: &str) -> bool {
         host.eq_ignore_ascii_case(node)
             || self.settings.host.is_some()
             || matches!(self.settings.host_header, HostHeader::Client)
@@ -144,12 +145,12 @@ fn covers_routes(typed: &str) -> bool {
 }
 
 /// Splits a user-supplied URL or path into the host and the percent-encoded request target. A plain path gets the host `node`.
-fn split<'a>(typed: &'a str, node: &'a str) -> (&'a str, String) {
+fn split_host_and_target<'a>(typed: &'a str, node: &'a str) -> (&'a str, String) {
     let (host, path) = match without_scheme(typed) {
         Some(rest) => rest.split_once('/').unwrap_or((rest, "")),
         None => (node, typed.strip_prefix('/').unwrap_or(typed)),
     };
-    (host, format!("/{}", utf8_percent_encode(path, IN_TARGET)))
+    (host, format!("/{}", utf8_percent_encode(path, TARGET_ENCODE_SET)))
 }
 
 fn without_scheme(url: &str) -> Option<&str> {

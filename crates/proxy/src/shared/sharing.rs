@@ -91,7 +91,7 @@ pub(crate) struct Grant {
 impl Grant {
     /// Permits serving `response`, which was fetched for another request, to `request`. Returns `None` if the caching rules forbid sharing
     /// it.
-    pub(crate) fn shared(
+    pub(crate) fn for_shared(
         response: &CachedResponse,
         request: &ProxyRequest,
         occasion: Occasion<'_>,
@@ -115,12 +115,12 @@ impl Grant {
         let now = now();
         let is_usable =
             request.policy().may_serve_on_error(&request.head(), &stale.head, failure, now);
-        Self::shared(stale, request, Occasion::Later, now).filter(|_| is_usable)
+        Self::for_shared(stale, request, Occasion::Later, now).filter(|_| is_usable)
     }
 
     /// Permits serving a kept (eviction-protected) response of any age after an origin failure. Returns `None` if the caching rules forbid
     /// sharing it.
-    pub(crate) fn kept(stale: &CachedResponse, request: &ProxyRequest) -> Option<Self> {
+    pub(crate) fn for_kept(stale: &CachedResponse, request: &ProxyRequest) -> Option<Self> {
         // A bucket sees only the node's own key, so all clients count as the one that has fetched it.
         let is_of_bucket = request.route.settings.bucket.is_some();
         let occasion = if is_of_bucket {
@@ -128,11 +128,11 @@ impl Grant {
         } else {
             Occasion::Later
         };
-        Self::shared(stale, request, occasion, now())
+        Self::for_shared(stale, request, occasion, now())
     }
 
     /// Permits serving `response` to the request that fetched or revalidated it. `message` holds the origin's response headers.
-    pub(crate) fn caused(response: CachedResponse, message: HeaderMap) -> Self {
+    pub(crate) fn for_fetcher(response: CachedResponse, message: HeaderMap) -> Self {
         Self { response, client_fields: Some(message) }
     }
 

@@ -8,8 +8,8 @@ pub fn key_flaw(id: &str, secret: &str, has_session_token: bool) -> Option<&'sta
         Some("lacks its ID or its secret; give both")
     } else if id.contains(is_stray) {
         Some("has spaces, quotes or other text around its ID; remove them")
-    } else if !is_id_of_aws(id) {
-        let is_swapped = secret.split(':').any(is_id_of_aws);
+    } else if !is_aws_key_id(id) {
+        let is_swapped = secret.split(':').any(is_aws_key_id);
         is_swapped.then_some("has its ID in the place of the secret; put the ID first")
     } else if secret.contains(is_stray) || secret.contains(':') {
         Some(
@@ -24,7 +24,7 @@ pub fn key_flaw(id: &str, secret: &str, has_session_token: bool) -> Option<&'sta
     }
 }
 
-fn is_id_of_aws(text: &str) -> bool {
+fn is_aws_key_id(text: &str) -> bool {
     text.len() == 20
         && (text.starts_with("AKIA") || text.starts_with("ASIA"))
         && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())

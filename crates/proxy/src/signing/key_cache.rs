@@ -13,15 +13,15 @@ use crate::boxed;
 /// Timeout for loading an S3 access key.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum delay between two attempts to load the access key.
-const PAUSE: Duration = Duration::from_secs(2);
+const MIN_LOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// How often an access key without an expiry time is reloaded, because other programs may rotate the keys in AWS profiles.
 const REREAD_AFTER: Duration = Duration::from_mins(1);
 /// Minimum time after loading an access key before a rejection by the bucket triggers a reload.
-const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+const MIN_AGE_TO_RELOAD_REFUSED: Duration = Duration::from_secs(5);
 /// An access key is refreshed halfway through its lifetime, but at least this long before it expires.
 const RENEW_BEFORE: Duration = Duration::from_mins(5);
 /// The minimum remaining lifetime that an access key needs in order to be used.
-const MIN_LIFE: Duration = Duration::from_secs(15);
+const MIN_REMAINING_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Caches an S3 access key, and ensures that only one task at a time refreshes it.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ struct KeyState {
 impl KeyCache {
     /// Returns the access key to sign with, calling `load` if a refresh is due. An expiring key stays in use while its refresh is running
     /// or failing. Returns `None` if no key is available, in which case the reason is logged.
-    pub(crate) async fn current<F>(&self, load: impl FnOnce() -> F) -> Option<Arc<Credential>>
+    pub(crate) async fn get_or_load<F>(&self, load: impl FnOnce() -> F) -> Option<Arc<Credential>>
     where
         F: Future<Output = Result<Credential, String>> + Send + 'static,
     {
@@ -52,7 +52,7 @@ impl KeyCache {
             let is_due = state.due.is_none_or(|due| due <= now);
             if is_due {
                 state.is_loading = true;
-                state.due = Some(now + LOAD_TIMEOUT + PAUSE);
+                state.due = Some(now + LOAD_TIMEOUT + MIN_LOAD_INTERVAL);
             }
             is_due
         });
@@ -63,15 +63,18 @@ impl KeyCache {
             boxed::spawn(async move {
                 let late = |_| format!("no key has come within {} s", LOAD_TIMEOUT.as_secs());
                 let loaded = loading.await.map_err(late).flatten();
-                state.send_modify(|state| state.finish(loaded));
+                state.send_modify(|state| state.finish_load(loaded));
             });
         }
         // A key that states no end may have been replaced long ago, and its successor only takes the reading of a file.
         let is_settled = |state: &KeyState| {
-            !state.is_loading || state.usable().is_some_and(|key| key.expires_in.is_some())
+            !state.is_loading || state.usable_key().is_some_and(|key| key.expires_in.is_some())
         };
-        let state = timeout(LOAD_TIMEOUT + PAUSE, changes.wait_for(is_settled)).await.ok()?.ok()?;
-        state.usable().cloned()
+        let state = timeout(LOAD_TIMEOUT + MIN_LOAD_INTERVAL, changes.wait_for(is_settled))
+            .await
+            .ok()?
+            .ok()?;
+        state.usable_key().cloned()
     }
 
     /// Schedules an earlier reload after the bucket has rejected the access key, because the key may have been rotated.
@@ -80,7 +83,7 @@ impl KeyCache {
             if !state.is_loading
                 && let Some(loaded) = state.loaded.take()
             {
-                state.due = state.due.min(Some(loaded + REFUSED_PAUSE));
+                state.due = state.due.min(Some(loaded + MIN_AGE_TO_RELOAD_REFUSED));
             }
         });
     }
@@ -92,12 +95,12 @@ impl KeyCache {
 }
 
 impl KeyState {
-    fn usable(&self) -> Option<&Arc<Credential>> {
+    fn usable_key(&self) -> Option<&Arc<Credential>> {
         self.key.as_ref().filter(|key| is_usable(key))
     }
 
-    fn finish(&mut self, loaded: Result<Credential, String>) {
-        let mut wait = PAUSE;
+    fn finish_load(&mut self, loaded: Result<Credential, String>) {
+        let mut wait = MIN_LOAD_INTERVAL;
         match loaded {
             Ok(key) if is_usable(&key) => {
                 wait = time_to_renewal(&key);
@@ -126,13 +129,13 @@ impl KeyState {
 }
 
 fn is_usable(key: &Credential) -> bool {
-    key.is_valid_at(Timestamp::now().saturating_add(MIN_LIFE))
+    key.is_valid_at(Timestamp::now().saturating_add(MIN_REMAINING_LIFETIME))
 }
 
 fn time_to_renewal(key: &Credential) -> Duration {
     let Some(end) = key.expires_in else { return REREAD_AFTER };
     let left = end.as_system_time().duration_since(SystemTime::now()).unwrap_or_default();
-    (left / 2).min(left.saturating_sub(RENEW_BEFORE)).max(PAUSE)
+    (left / 2).min(left.saturating_sub(RENEW_BEFORE)).max(MIN_LOAD_INTERVAL)
 }
 
 #[cfg(test)]
@@ -167,48 +170,49 @@ mod tests {
     async fn a_key_stays_in_use_until_its_renewal_has_succeeded() {
         let cache = KeyCache::default();
         let hour = Some(Duration::from_hours(1));
-        assert_eq!(id(cache.current(|| key("a", hour)).await), "a");
+        assert_eq!(id(cache.get_or_load(|| key("a", hour)).await), "a");
         advance(Duration::from_mins(20)).await;
-        assert_eq!(id(cache.current(not_due).await), "a");
+        assert_eq!(id(cache.get_or_load(not_due).await), "a");
         advance(Duration::from_mins(11)).await;
-        assert_eq!(id(cache.current(|| ready(Err("down".to_owned()))).await), "a");
+        assert_eq!(id(cache.get_or_load(|| ready(Err("down".to_owned()))).await), "a");
         yield_now().await;
-        assert_eq!(id(cache.current(not_due).await), "a");
-        advance(PAUSE).await;
-        assert_eq!(id(cache.current(|| key("b", hour)).await), "a");
+        assert_eq!(id(cache.get_or_load(not_due).await), "a");
+        advance(MIN_LOAD_INTERVAL).await;
+        assert_eq!(id(cache.get_or_load(|| key("b", hour)).await), "a");
         yield_now().await;
-        assert_eq!(id(cache.current(not_due).await), "b");
+        assert_eq!(id(cache.get_or_load(not_due).await), "b");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_key_without_an_end_is_replaced_before_its_next_use() {
         let cache = KeyCache::default();
-        assert_eq!(id(cache.current(|| key("a", None)).await), "a");
+        assert_eq!(id(cache.get_or_load(|| key("a", None)).await), "a");
         advance(REREAD_AFTER).await;
-        assert_eq!(id(cache.current(|| key("b", None)).await), "b");
+        assert_eq!(id(cache.get_or_load(|| key("b", None)).await), "b");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_key_is_read_again_after_a_pause() {
         let cache = KeyCache::default();
-        assert_eq!(id(cache.current(|| key("a", None)).await), "a");
+        assert_eq!(id(cache.get_or_load(|| key("a", None)).await), "a");
         cache.note_refusal();
-        assert_eq!(id(cache.current(not_due).await), "a");
-        advance(REFUSED_PAUSE).await;
-        assert_eq!(id(cache.current(|| key("b", None)).await), "b");
-        advance(REFUSED_PAUSE).await;
-        assert_eq!(id(cache.current(not_due).await), "b");
+        assert_eq!(id(cache.get_or_load(not_due).await), "a");
+        advance(MIN_AGE_TO_RELOAD_REFUSED).await;
+        assert_eq!(id(cache.get_or_load(|| key("b", None)).await), "b");
+        advance(MIN_AGE_TO_RELOAD_REFUSED).await;
+        assert_eq!(id(cache.get_or_load(not_due).await), "b");
     }
 
     #[tokio::test(start_paused = true)]
     async fn requests_share_one_attempt_that_ends_even_if_the_source_is_silent() {
         let cache = KeyCache::default();
-        let both = tokio::join!(biased; cache.current(pending::<Loaded>), cache.current(not_due));
+        let both =
+            tokio::join!(biased; cache.get_or_load(pending::<Loaded>), cache.get_or_load(not_due));
         assert!(both.0.is_none() && both.1.is_none());
-        assert!(cache.current(not_due).await.is_none());
-        advance(PAUSE).await;
-        assert!(cache.current(|| key("expired", Some(Duration::ZERO))).await.is_none());
-        advance(PAUSE).await;
-        assert_eq!(id(cache.current(|| key("a", None)).await), "a");
+        assert!(cache.get_or_load(not_due).await.is_none());
+        advance(MIN_LOAD_INTERVAL).await;
+        assert!(cache.get_or_load(|| key("expired", Some(Duration::ZERO))).await.is_none());
+        advance(MIN_LOAD_INTERVAL).await;
+        assert_eq!(id(cache.get_or_load(|| key("a", None)).await), "a");
     }
 }

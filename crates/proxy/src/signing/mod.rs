@@ -7,4 +7,4 @@ mod sources;
 pub use flaws::key_flaw;
 pub(crate) use key_cache::KeyCache;
 pub(crate) use signer::RequestSignature;
-pub(crate) use sources::key_of_environment;
+pub(crate) use sources::load_key_from_environment;

@@ -19,7 +19,7 @@ const MAX_MESSAGE_CHARS: usize = 300;
 
 /// Loads an access key from the first configured AWS credential source. The error is a message for the log. `sts` is the HTTP client for
 /// web identity requests.
-pub(crate) async fn key_of_environment(
+pub(crate) async fn load_key_from_environment(
     region: String,
     sts: impl HttpSend,
 ) -> Result<Credential, String> {
@@ -30,7 +30,8 @@ pub(crate) async fn key_of_environment(
 }
 
 async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, String> {
-    let context = Context::new().with_env(variables()).with_file_read(Files).with_http_send(sts);
+    let context =
+        Context::new().with_env(read_aws_variables()).with_file_read(Files).with_http_send(sts);
     let set_or = |name, otherwise| context.env_var(name).unwrap_or(otherwise);
     let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
         .with_regional_sts_endpoint()
@@ -47,16 +48,16 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
     };
     both_or_neither("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")?;
     let key = EnvCredentialProvider::new().provide_credential(&context).await;
-    if let Some(key) = key.map_err(|error| failure("the variables give", &error))? {
+    if let Some(key) = key.map_err(|error| format_failure("the variables give", &error))? {
         return Ok(key);
     }
     both_or_neither("AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE")?;
     let key = web_identity.provide_credential(&context).await;
-    if let Some(key) = key.map_err(|error| failure("the web identity gives", &error))? {
+    if let Some(key) = key.map_err(|error| format_failure("the web identity gives", &error))? {
         return Ok(key);
     }
     let key = ProfileCredentialProvider::new().provide_credential(&context).await;
-    key.map_err(|error| failure("the profile gives", &error))?.ok_or_else(|| {
+    key.map_err(|error| format_failure("the profile gives", &error))?.ok_or_else(|| {
         "no key is set up; give the route a credentials_file, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, AWS_ROLE_ARN and \
          AWS_WEB_IDENTITY_TOKEN_FILE, or AWS_PROFILE"
             .to_owned()
@@ -65,7 +66,7 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
 
 /// Reads the non-empty `AWS_*` environment variables. Replaces the signing library's reader, which panics on invalid UTF-8 and treats an
 /// empty variable as set.
-fn variables() -> StaticEnv {
+fn read_aws_variables() -> StaticEnv {
     let all = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     // A file of variables that Windows has saved leaves a carriage return in each value.
@@ -76,7 +77,7 @@ fn variables() -> StaticEnv {
 
 /// Formats the log message for a failed credential source. Only causes from [`Files`] and the HTTP client are included, because a parser's
 /// error could quote a secret.
-fn failure(source_gives: &str, error: &Error) -> String {
+fn format_failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
         std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let cause = causes.find_map(|cause| cause.downcast_ref::<Error>());

@@ -11,19 +11,19 @@ use crate::request::ProxyRequest;
 use crate::store::responses::ResponseStore;
 
 /// Objects hit within this period count as the working set, which a large body must not displace.
-const LATELY: Duration = Duration::from_hours(1);
-/// A large body is cached only if it leaves room for `HEADROOM * recently hit bytes`. The margin is needed because hits underestimate the
-/// working set: new objects must stay cached for a while before their first hit.
-const HEADROOM: u64 = 4;
-/// An unsliced body that is too large to cache may temporarily use `capacity / JOINABLE_PART` bytes, so that more clients can join its
+const WORKING_SET_WINDOW: Duration = Duration::from_hours(1);
+/// A large body is cached only if it leaves room for `HEADROOM_FACTOR * recently hit bytes`. The margin is needed because hits
+/// underestimate the working set: new objects must stay cached for a while before their first hit.
+const HEADROOM_FACTOR: u64 = 4;
+/// An unsliced body that is too large to cache may temporarily use `capacity / JOINABLE_DIVISOR` bytes, so that more clients can join its
 /// download.
-const JOINABLE_PART: u64 = 64;
+const JOINABLE_DIVISOR: u64 = 64;
 
 impl ResponseStore {
     /// Whether a body of `len` bytes is so large that it must pass admission control ([`Self::admits`]) to be cached. Always false for
     /// `warm` requests, for kept (eviction-protected) keys, and if the operator has set a size limit.
     pub(crate) fn needs_admission(&self, request: &ProxyRequest, len: u64) -> bool {
-        let Some(kept) = self.cache.kept_beside(request.key()) else { return false };
+        let Some(kept) = self.cache.kept_bytes_if_unkept(request.key()) else { return false };
         len > self.max_object().max(self.capacity() / 4).saturating_sub(kept / 4)
             && self.has_default_limit()
             && request.route.settings.max_object.is_none()
@@ -40,15 +40,16 @@ impl ResponseStore {
         }
         let mut refusals = self.refusal_times.get(request.key()).unwrap_or_default().0;
         // Responses that were idle during all these requests are less wanted than the body.
-        let lately = refusals[0].map_or(LATELY, |at| at.elapsed().min(LATELY));
+        let lately =
+            refusals[0].map_or(WORKING_SET_WINDOW, |at| at.elapsed().min(WORKING_SET_WINDOW));
         // The reader has just opened the body's own slices.
         let hot = self.cache.bytes_hit_within(lately).saturating_sub(stored);
         // The reclaimer needs as much room beside the keeps as in an empty cache.
-        let room = match self.cache.kept_beside(request.key()) {
+        let room = match self.cache.kept_bytes_if_unkept(request.key()) {
             None | Some(0) => self.capacity(),
             Some(kept) => self.largest_possible().saturating_sub(kept),
         };
-        if stored + len + HEADROOM * hot <= room {
+        if stored + len + HEADROOM_FACTOR * hot <= room {
             return true;
         }
         // One download may be thousands of ranges.
@@ -62,6 +63,6 @@ impl ResponseStore {
 
     /// Returns how many leading bytes of an oversized body are written to the cache anyway, so that more clients can join its download.
     pub(crate) fn joinable_bytes(&self) -> u64 {
-        self.capacity() / JOINABLE_PART
+        self.capacity() / JOINABLE_DIVISOR
     }
 }

@@ -12,8 +12,8 @@ use super::complete::SLOW_DISK_TIMEOUT;
 use super::held::HeldSlices;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
-use super::verified::{SummedObject, covers, stored_sum, with};
-use crate::request::mirrored::IMPORTED;
+use super::verified::{SummedObject, is_slice_verified, rebuild_head, stored_sum};
+use crate::request::mirrored::IMPORTED_HEADER;
 
 impl ResponseStore {
     /// Moves the verified slices of `imported` into the stored response with the same body. The caller must hold the key's lock. Returns
@@ -23,12 +23,14 @@ impl ResponseStore {
         policy: &Policy,
         imported: &SlicedBody,
     ) -> Result<bool, CacheError> {
-        let Some((entry, stored)) = self.same_body(imported).await? else { return Ok(false) };
+        let Some((entry, stored)) = self.find_same_body(imported).await? else { return Ok(false) };
         // A replica may have brought a head for these very slices.
         if stored.slices.number != imported.slices.number {
             let mut outcome = Ok(());
-            for index in (0..imported.count()).filter(|index| self.has_slice(imported, *index)) {
-                if outcome.is_ok() && !self.has_sound_slice(&stored, index).await {
+            for index in
+                (0..imported.slice_count()).filter(|index| self.has_slice(imported, *index))
+            {
+                if outcome.is_ok() && !self.has_intact_slice(&stored, index).await {
                     outcome = self.copy_slice(imported, &stored, index).await;
                 }
                 self.discard_slices(imported, [index]).await;
@@ -42,9 +44,13 @@ impl ResponseStore {
         let is_striped =
             stored.slices.is_striped || imported.slices.is_striped && !self.has_each_slice(&stored);
         let slices = Some(SliceLayout { is_striped, ..stored.slices });
-        let mark = imported.head.headers().get(IMPORTED);
-        if slices != entry.slices || mark != stored.head.headers().get(IMPORTED) {
-            let head = with(policy, &stored.head, mark.map(|mark| (IMPORTED, mark.clone())));
+        let mark = imported.head.headers().get(IMPORTED_HEADER);
+        if slices != entry.slices || mark != stored.head.headers().get(IMPORTED_HEADER) {
+            let head = rebuild_head(
+                policy,
+                &stored.head,
+                mark.map(|mark| (IMPORTED_HEADER, mark.clone())),
+            );
             self.renew(&StoredResponse { slices, ..entry }, &head).await;
             if self.head_of(&stored).await?.is_none_or(|entry| entry.slices != slices) {
                 return Err(CacheError::PreconditionFailed { key: stored.head_key.to_string() });
@@ -56,18 +62,21 @@ impl ResponseStore {
     /// Whether an import can skip slice `index`, because a verified copy is already stored and protected from eviction. Skipping matters
     /// because the space reserved for the body may not fit the slice twice.
     pub(super) async fn has_same_slice(&self, imported: &SlicedBody, index: u64) -> bool {
-        let Ok(Some((_, stored))) = self.same_body(imported).await else { return false };
-        self.is_kept(&stored.head_key) && self.has_sound_slice(&stored, index).await
+        let Ok(Some((_, stored))) = self.find_same_body(imported).await else { return false };
+        self.is_kept(&stored.head_key) && self.has_intact_slice(&stored, index).await
     }
 
-    async fn same_body(
+    async fn find_same_body(
         &self,
         imported: &SlicedBody,
     ) -> Result<Option<(StoredResponse, SlicedBody)>, CacheError> {
-        let version_of = |body: &SlicedBody| HeldSlices::none(&body.head, body.stripes());
-        let is_same = |stored: &SlicedBody| version_of(stored).is_version_of(&version_of(imported));
-        let Some(entry) = self.reopen_lasting(&imported.head_key).await? else { return Ok(None) };
-        Ok(entry.sliced().filter(is_same).map(|stored| (entry, stored)))
+        let version_of = |body: &SlicedBody| HeldSlices::empty(&body.head, body.stripe_layout());
+        let is_same =
+            |stored: &SlicedBody| version_of(stored).is_same_version(&version_of(imported));
+        let Some(entry) = self.reopen_unless_transient(&imported.head_key).await? else {
+            return Ok(None);
+        };
+        Ok(entry.sliced_body().filter(is_same).map(|stored| (entry, stored)))
     }
 
     /// Whether all slices of `body` are now stored locally, or another task has changed its layout to spread it across members.
@@ -78,10 +87,11 @@ impl ResponseStore {
     }
 
     /// Whether slice `index` was verified against the digest and still passes the cache's checksums.
-    async fn has_sound_slice(&self, body: &SlicedBody, index: u64) -> bool {
+    async fn has_intact_slice(&self, body: &SlicedBody, index: u64) -> bool {
         let Some(slice) = self.open_slice(body, index).await else { return false };
         let verify = || slice.prepare(0..slice.len());
-        covers(body, &slice) && self.disk_watch().limit(SLOW_DISK_TIMEOUT, verify).await.is_ok()
+        is_slice_verified(body, &slice)
+            && self.disk_watch().limit(SLOW_DISK_TIMEOUT, verify).await.is_ok()
     }
 
     async fn copy_slice(
@@ -90,13 +100,13 @@ impl ResponseStore {
         to: &SlicedBody,
         index: u64,
     ) -> Result<(), CacheError> {
-        let unreadable = || CacheError::Corrupt { key: from.key(index) };
+        let unreadable = || CacheError::Corrupt { key: from.slice_key(index) };
         let slice = self.try_open_slice(from, index).await?.ok_or_else(unreadable)?;
         let sum = stored_sum(&slice);
-        let writer = self.begin_slice(&to.key(index), &to.head, slice.len()).await?;
+        let writer = self.begin_slice(&to.slice_key(index), &to.head, slice.len()).await?;
         let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
         let whole = StoredResponse { object: slice, head: to.head.clone(), slices: None };
-        let mut bytes = self.bytes_of(whole).boxed();
+        let mut bytes = self.stream_body(whole).boxed();
         while let Some(piece) = bytes.next().await {
             writer.write(&piece).await?;
         }

@@ -8,19 +8,19 @@ use bytes::{Buf, BufMut, Bytes};
 use straightway_cache::Object;
 use straightway_caching::Stored;
 
-use crate::store::variants::{VARIANTS, VariantList};
+use crate::store::variants::{TYPE_VARIANTS, VariantList};
 
 /// The type byte that starts the attributes of an unsliced response. [`Stored::to_bytes`] follows. Objects unrelated to responses use 1.
-const RESPONSE: u8 = 0xc1;
+const TYPE_RESPONSE: u8 = 0xc1;
 /// The type byte that starts the attributes of an alias, which maps a language to a `Vary` variant. The variant's key suffix follows.
-pub(crate) const ALIAS: u8 = 0xc3;
+pub(crate) const TYPE_ALIAS: u8 = 0xc3;
 /// The type byte that starts the attributes of a sliced response. The body's ID, the slice length and the head follow.
-const SLICES: u8 = 0xc4;
+const TYPE_SLICES: u8 = 0xc4;
 /// The type byte that starts the attributes of a response whose slices are spread across cluster members. The body's ID, the slice length
 /// and the response head follow.
-const STRIPES: u8 = 0xc5;
+const TYPE_STRIPES: u8 = 0xc5;
 /// The number of decoded heads that each network thread caches. A power of two.
-const SLOTS: usize = 1024;
+const HEAD_CACHE_SLOTS: usize = 1024;
 
 /// The layout of a large body's slices, of which some may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,21 +55,24 @@ pub(crate) enum DecodedAttributes {
 type Recent = Option<(Bytes, DecodedAttributes)>;
 
 thread_local! {
-    static RECENT: RefCell<Box<[Recent]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
+    static RECENT: RefCell<Box<[Recent]>> = RefCell::new((0..HEAD_CACHE_SLOTS).map(|_| None).collect());
 }
 
 /// Whether these attributes belong to a cached origin response, or to a helper object such as a list of `Vary` variants.
 pub fn is_response(attributes: &[u8]) -> bool {
-    matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | SLICES | STRIPES)))
+    matches!(
+        attributes.first(),
+        Some(&(TYPE_RESPONSE | TYPE_VARIANTS | TYPE_ALIAS | TYPE_SLICES | TYPE_STRIPES))
+    )
 }
 
 /// Decodes an object's attributes, using a per-thread cache. Returns `None` if the object does not belong to an origin response.
-pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
+pub(crate) fn decode_cached(object: &Object) -> Option<DecodedAttributes> {
     let version = object.version();
     let attributes = object.attributes();
     let mut hasher = std::hash::DefaultHasher::new();
     version.hash(&mut hasher);
-    let slot = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();
+    let slot = usize::try_from(hasher.finish() % HEAD_CACHE_SLOTS as u64).unwrap_or_default();
     RECENT.with_borrow_mut(|recent| {
         if let Some((known, described)) = &recent[slot]
             && (std::ptr::eq::<[u8]>(&raw const **known, &raw const **attributes)
@@ -86,24 +89,26 @@ pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
 /// Decodes an object's raw attributes. Returns `None` if they are malformed or do not belong to an origin response.
 pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     Some(match bytes.try_get_u8().ok()? {
-        RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),
-        kind @ (SLICES | STRIPES) => {
+        TYPE_RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),
+        kind @ (TYPE_SLICES | TYPE_STRIPES) => {
             let number = bytes.try_get_u64_le().ok()?;
             let len = bytes.try_get_u64_le().ok()?;
-            let slices = Some(SliceLayout { number, len, is_striped: kind == STRIPES })
+            let slices = Some(SliceLayout { number, len, is_striped: kind == TYPE_STRIPES })
                 .filter(|slices| slices.len > 0);
             DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
         }
-        VARIANTS => DecodedAttributes::Variants(Arc::new(VariantList::from_bytes(bytes)?)),
-        ALIAS => DecodedAttributes::Alias(std::str::from_utf8(&bytes).ok()?.into()),
+        TYPE_VARIANTS => DecodedAttributes::Variants(Arc::new(VariantList::from_bytes(bytes)?)),
+        TYPE_ALIAS => DecodedAttributes::Alias(std::str::from_utf8(&bytes).ok()?.into()),
         _ => return None,
     })
 }
 
-pub(crate) fn of_response(head: &Stored, slices: Option<SliceLayout>) -> Bytes {
+pub(crate) fn encode_response(head: &Stored, slices: Option<SliceLayout>) -> Bytes {
     let head = head.to_bytes();
     let mut bytes = Vec::with_capacity(1 + slices.map_or(0, |_| 16) + head.len());
-    bytes.push(slices.map_or(RESPONSE, |slices| if slices.is_striped { STRIPES } else { SLICES }));
+    bytes.push(slices.map_or(TYPE_RESPONSE, |slices| {
+        if slices.is_striped { TYPE_STRIPES } else { TYPE_SLICES }
+    }));
     if let Some(SliceLayout { number, len, .. }) = slices {
         bytes.put_u64_le(number);
         bytes.put_u64_le(len);

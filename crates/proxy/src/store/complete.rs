@@ -12,12 +12,12 @@ use super::attributes::SliceLayout;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
-use super::verified::{SummedObject, with};
+use super::verified::{SummedObject, rebuild_head};
 use crate::checksums::SliceSum;
 use crate::clock::now_ms;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::VERIFIED;
+use crate::request::mirrored::VERIFIED_HEADER;
 
 /// The disk timeout for imports and exports. It is long because no client is waiting and there is no origin to fall back to.
 pub(super) const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
@@ -52,7 +52,7 @@ impl<'a> ResponseUpload<'a> {
         let head = Arc::new(head);
         let (sliced, writer) = if len > 2 * store.slice_len() && head.has_safe_validator() {
             let head_key = request.key().into();
-            let slices = store.new_slices(false)?;
+            let slices = store.new_slice_layout(false)?;
             (Some(SlicedBody { head_key, head: head.clone(), slices, len }), None)
         } else {
             let (writer, _) = store.begin(request, &head, Some(len)).await?;
@@ -98,7 +98,7 @@ impl<'a> ResponseUpload<'a> {
         index: u64,
         mut bytes: impl Stream<Item = Bytes> + Unpin,
     ) -> Result<(), CacheError> {
-        self.written = self.sliced.as_ref().map_or(0, |body| body.bytes(index).start);
+        self.written = self.sliced.as_ref().map_or(0, |body| body.slice_range(index).start);
         while let Some(piece) = bytes.next().await {
             self.write(&piece).await?;
         }
@@ -114,12 +114,12 @@ impl<'a> ResponseUpload<'a> {
         };
         while !bytes.is_empty() && self.written < body.len {
             let index = self.written / body.slices.len;
-            let slice = body.bytes(index);
+            let slice = body.slice_range(index);
             if self.written == slice.start {
                 if self.store.has_same_slice(body, index).await {
                     self.has_gaps = true;
                 } else {
-                    let key = body.key(index);
+                    let key = body.slice_key(index);
                     let writer = self.store.begin_slice(&key, &self.head, slice.end - slice.start);
                     self.writer = Some(writer.await?.with_timeout(SLOW_DISK_TIMEOUT));
                 }
@@ -145,7 +145,7 @@ impl<'a> ResponseUpload<'a> {
     /// Commits the response. Call it once the body is known to be right. When this returns, the response survives a
     /// crash of the process.
     pub(crate) async fn finish(mut self) -> Result<(), CacheError> {
-        let _turn = self.store.turn_at(self.request.key()).await;
+        let _turn = self.store.lock_key(self.request.key()).await;
         let Some(body) = &self.sliced else {
             let mut writer = self.writer.take().ok_or(CacheError::Closed)?;
             if self.request.is_for_shared_body() {
@@ -153,7 +153,7 @@ impl<'a> ResponseUpload<'a> {
                 let sum = self.sum.take();
                 SummedObject::Whole.store_sum(&mut writer, policy, &self.head, sum);
             }
-            return self.store.finish_successor(writer, self.request.key(), None).await;
+            return self.store.commit_replacement(writer, self.request.key(), None).await;
         };
         if (body.slices.is_striped || self.has_gaps)
             && self.store.adopt_slices(self.request.policy(), body).await?
@@ -171,7 +171,11 @@ impl<'a> ResponseUpload<'a> {
         {
             return Err(CacheError::NoSpace { len: body.len });
         }
-        let head = with(self.request.policy(), &self.head, Some((VERIFIED, now_ms().into())));
+        let head = rebuild_head(
+            self.request.policy(),
+            &self.head,
+            Some((VERIFIED_HEADER, now_ms().into())),
+        );
         self.store.store_head(self.request, &head, body.slices, || false).await?;
         self.sliced = None;
         Ok(())
@@ -184,7 +188,7 @@ impl Drop for ResponseUpload<'_> {
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let store = self.store.clone();
-            let begun = body.indices(&(0..self.written));
+            let begun = body.slice_indices(&(0..self.written));
             runtime.spawn(async move { store.discard_slices(&body, begun).await });
         }
     }
@@ -192,9 +196,9 @@ impl Drop for ResponseUpload<'_> {
 
 impl ResponseStore {
     /// Whether the whole body of `entry` is stored locally. Opens each slice to check.
-    pub(crate) async fn has_all_of(&self, entry: &StoredResponse) -> bool {
-        let Some(body) = entry.sliced() else { return true };
-        for index in 0..body.count() {
+    pub(crate) async fn is_fully_stored(&self, entry: &StoredResponse) -> bool {
+        let Some(body) = entry.sliced_body() else { return true };
+        for index in 0..body.slice_count() {
             if self.open_slice(&body, index).await.is_none() {
                 return false;
             }
@@ -203,11 +207,11 @@ impl ResponseStore {
     }
 
     /// Streams the body of `entry`. The stream ends early if a slice is missing or unreadable.
-    pub(crate) fn bytes_of(
+    pub(crate) fn stream_body(
         &self,
         entry: StoredResponse,
     ) -> impl Stream<Item = Bytes> + Send + use<> {
-        let sliced = entry.sliced();
+        let sliced = entry.sliced_body();
         let open = sliced.is_none().then_some(entry.object);
         let reader =
             BodyReader { store: self.clone(), sliced, next_slice: 0, open, at: 0, ahead: 0 };
@@ -229,7 +233,7 @@ struct BodyReader {
 impl BodyReader {
     async fn next(&mut self) -> Option<Bytes> {
         if self.open.as_ref().is_none_or(|object| self.at == object.len()) {
-            let body = self.sliced.as_ref().filter(|body| self.next_slice < body.count())?;
+            let body = self.sliced.as_ref().filter(|body| self.next_slice < body.slice_count())?;
             self.open = self.store.open_slice(body, self.next_slice).await;
             self.next_slice += 1;
             self.at = 0;

@@ -7,9 +7,9 @@ use http::{HeaderMap, HeaderValue};
 use straightway_cache::{CacheError, Known};
 use straightway_caching::{Stored, accepted_codings, with_preferred_language};
 
-use super::attributes::{DecodedAttributes, describe};
+use super::attributes::{DecodedAttributes, decode_cached};
 use super::responses::{ResponseStore, now};
-use super::stored_response::{StoredResponse, is_false_whole};
+use super::stored_response::{StoredResponse, is_mislabelled_partial};
 use super::variants::VariantList;
 use crate::request::ProxyRequest;
 
@@ -27,13 +27,17 @@ impl ResponseStore {
         let Some(object) = self.cache.open_expired(request.key()).await? else {
             return Ok(StoreLookup::default());
         };
-        let found = match describe(&object) {
-            Some(DecodedAttributes::Response(head, _)) if is_false_whole(&head) => {
+        let found = match decode_cached(&object) {
+            Some(DecodedAttributes::Response(head, _)) if is_mislabelled_partial(&head) => {
                 Box::pin(self.cache.discard(&[request.key().to_owned()])).await?;
                 StoreLookup::default()
             }
             Some(DecodedAttributes::Response(head, slices)) => {
-                let entry = request.fits(&head).then_some(StoredResponse { head, object, slices });
+                let entry = request.matches_variant(&head).then_some(StoredResponse {
+                    head,
+                    object,
+                    slices,
+                });
                 StoreLookup { entry, variants: None }
             }
             Some(DecodedAttributes::Variants(variants)) => {
@@ -43,7 +47,7 @@ impl ResponseStore {
             _ => StoreLookup::default(),
         };
         if let Some(entry) = &found.entry {
-            self.mend_head(entry);
+            self.repair_head(entry);
         }
         Ok(found)
     }
@@ -59,19 +63,22 @@ impl ResponseStore {
         variants: &VariantList,
     ) -> Result<Option<StoredResponse>, CacheError> {
         let key = request.key();
-        let sent = request.sent();
+        let sent = request.origin_headers();
         // Another client may have got the language that this one prefers.
         let by_language = with_preferred_language(sent).filter(|_| request.policy().match_language);
         let mut confirmable = None;
         for fields in [Some(sent), by_language.as_ref()].into_iter().flatten() {
             for set in &variants.sets {
-                for fields in by_coding(fields, set) {
+                for fields in headers_per_coding(fields, set) {
                     let Some(own_key) = variants.key(key, &fields, set) else { continue };
                     let Some(entry) = self.open_variant(key, &own_key).await? else { continue };
-                    if request.fits(&entry.head) {
+                    if request.matches_variant(&entry.head) {
                         return Ok(Some(entry));
                     }
-                    let wider = entry.head.for_more_codings(sent).filter(|head| request.fits(head));
+                    let wider = entry
+                        .head
+                        .for_more_codings(sent)
+                        .filter(|head| request.matches_variant(head));
                     confirmable = confirmable
                         .or(wider.map(|head| StoredResponse { head: Arc::new(head), ..entry }));
                 }
@@ -92,7 +99,7 @@ impl ResponseStore {
     ) -> Result<Option<StoredResponse>, CacheError> {
         let key = request.key();
         let policy = request.policy();
-        let mut plain = request.sent().clone();
+        let mut plain = request.origin_headers().clone();
         plain.remove(ACCEPT_ENCODING);
         for set in &variants.sets {
             if let Some(own_key) = variants.key(key, &plain, set)
@@ -117,20 +124,20 @@ impl ResponseStore {
         own_key: &str,
     ) -> Result<Option<StoredResponse>, CacheError> {
         let Some(object) = self.cache.open_expired(own_key).await? else { return Ok(None) };
-        match describe(&object) {
+        match decode_cached(&object) {
             Some(DecodedAttributes::Alias(variant)) => {
                 self.reopen(&format!("{key}{variant}")).await
             }
-            Some(DecodedAttributes::Response(head, _)) if is_false_whole(&head) => {
+            Some(DecodedAttributes::Response(head, _)) if is_mislabelled_partial(&head) => {
                 Box::pin(self.cache.discard(&[own_key.to_owned()])).await.map(|()| None)
             }
-            _ => Ok(StoredResponse::of(object)),
+            _ => Ok(StoredResponse::from_object(object)),
         }
     }
 }
 
 /// Returns the request headers to try in a variant lookup: one copy per accepted content coding, then the original headers.
-fn by_coding<'a>(fields: &'a HeaderMap, vary: &HeaderMap) -> Vec<Cow<'a, HeaderMap>> {
+fn headers_per_coding<'a>(fields: &'a HeaderMap, vary: &HeaderMap) -> Vec<Cow<'a, HeaderMap>> {
     let name = ACCEPT_ENCODING.as_str().as_bytes();
     let mut names =
         vary.values().flat_map(|line| straightway_caching::structured::members(line.as_bytes()));

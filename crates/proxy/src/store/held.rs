@@ -6,7 +6,7 @@ use straightway_caching::Stored;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::SlicedBody;
-use crate::request::mirrored::{DIGEST, parsed};
+use crate::request::mirrored::{DIGEST_HEADER, parse_header};
 use crate::request::stripe::StripeLayout;
 
 /// A set of slices of one version of a body. Members send it to each other as JSON.
@@ -21,21 +21,22 @@ pub(crate) struct HeldSlices {
 
 impl HeldSlices {
     /// Creates an empty set for the body version that the response headers in `head` identify.
-    pub(crate) fn none(head: &Stored, stripes: StripeLayout) -> Self {
-        let version =
-            [DIGEST, ETAG, LAST_MODIFIED].iter().find_map(|name| parsed(head.headers(), name));
+    pub(crate) fn empty(head: &Stored, stripes: StripeLayout) -> Self {
+        let version = [DIGEST_HEADER, ETAG, LAST_MODIFIED]
+            .iter()
+            .find_map(|name| parse_header(head.headers(), name));
         Self { version, len: stripes.len, slice_len: stripes.slice_len, bits: Vec::new() }
     }
 
     /// Adds the slices of another set, if they belong to the same version.
     pub(crate) fn add(&mut self, other: &Self) {
-        if self.is_version_of(other) {
+        if self.is_same_version(other) {
             self.bits.resize(self.bits.len().max(other.bits.len()), 0);
             self.bits.iter_mut().zip(&other.bits).for_each(|(bits, other)| *bits |= other);
         }
     }
 
-    pub(crate) fn is_version_of(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_version(&self, other: &Self) -> bool {
         (&self.version, self.len, self.slice_len) == (&other.version, other.len, other.slice_len)
     }
 
@@ -65,18 +66,18 @@ impl HeldSlices {
 impl ResponseStore {
     /// Returns the slices of `body` that this node stores. Checks only the cache index, without reading the slices.
     pub(crate) fn held_slices(&self, body: &SlicedBody) -> HeldSlices {
-        let count = body.count().min(MAX_SLICES);
+        let count = body.slice_count().min(MAX_SLICES);
         let word = |first: u64| {
             let held = (first..count.min(first + 64)).filter(|index| self.has_slice(body, *index));
             held.fold(0_u64, |word, index| word | (1 << (index % 64)))
         };
         let bits = (0..count).step_by(64).map(word).collect();
-        HeldSlices { bits, ..HeldSlices::none(&body.head, body.stripes()) }
+        HeldSlices { bits, ..HeldSlices::empty(&body.head, body.stripe_layout()) }
     }
 
     /// Whether this node stores every slice of `body`. Checks only the cache index, without reading the slices.
     pub(crate) fn has_each_slice(&self, body: &SlicedBody) -> bool {
-        (0..body.count()).all(|index| self.has_slice(body, index))
+        (0..body.slice_count()).all(|index| self.has_slice(body, index))
     }
 }
 

@@ -16,7 +16,7 @@ impl ResponseStore {
     }
 
     /// Starts the disk read-ahead for a later [`Self::inspect`] of `key`. Blocks.
-    pub(crate) fn expect_inspection(&self, key: &str) {
+    pub(crate) fn prefetch_for_inspect(&self, key: &str) {
         self.cache.untimed().disk_of(key).expect_inspection(key);
     }
 
@@ -27,7 +27,7 @@ impl ResponseStore {
         max_len: u64,
     ) -> Option<(StoredResponse, Option<Bytes>)> {
         let (object, body) = self.cache.untimed().disk_of(key).inspect(key, max_len)?;
-        Some((StoredResponse::of(object)?, body))
+        Some((StoredResponse::from_object(object)?, body))
     }
 
     /// Whether the object under `key` is large enough to hold a whole body of `len` bytes, judging by the cache index alone. Always false
@@ -38,16 +38,16 @@ impl ResponseStore {
 
     /// Whether the cache index lists slice `index` of `body`.
     pub(crate) fn has_slice(&self, body: &SlicedBody, index: u64) -> bool {
-        let key = body.key(index);
+        let key = body.slice_key(index);
         self.cache.untimed().disk_of(&key).longest_body(&key).is_some()
     }
 
     /// Returns how many bytes of the body are stored, and whether any of its slices was recently evicted.
     pub(crate) fn stored_bytes(&self, entry: &StoredResponse) -> (u64, bool) {
-        let Some(body) = entry.sliced() else { return (entry.len(), false) };
-        (0..body.count().min(MAX_SLICES)).fold((0, false), |(stored, was_evicted), index| {
-            let key = body.key(index);
-            let bytes = body.bytes(index);
+        let Some(body) = entry.sliced_body() else { return (entry.len(), false) };
+        (0..body.slice_count().min(MAX_SLICES)).fold((0, false), |(stored, was_evicted), index| {
+            let key = body.slice_key(index);
+            let bytes = body.slice_range(index);
             match self.cache.untimed().disk_of(&key).longest_body(&key) {
                 Some(_) => (stored + bytes.end - bytes.start, was_evicted),
                 None => (stored, was_evicted || self.was_evicted(&key)),

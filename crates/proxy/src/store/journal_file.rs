@@ -51,7 +51,7 @@ impl JournalFile {
         mut replay: impl FnMut(T, Duration),
     ) -> Arc<Self> {
         let now_ms = now_ms();
-        for file in [&previous(&path), &path].into_iter().flat_map(File::open) {
+        for file in [&rotated_path(&path), &path].into_iter().flat_map(File::open) {
             let lines = BufReader::new(file.take(2 * MAX_FILE_BYTES)).split(b'\n');
             for line in lines.map_while(Result::ok) {
                 if let Some((age, json)) = split_line(&line, now_ms)
@@ -84,7 +84,7 @@ impl JournalFile {
     }
 
     /// Waits until the queued entries would survive a process crash. Gives up if the disk fails or stalls.
-    pub(crate) async fn written(&self) {
+    pub(crate) async fn wait_until_written(&self) {
         let mut states = self.queue.subscribe();
         let count = states.borrow().appended;
         let waiting = states.wait_for(|queue| queue.finished >= count || queue.is_stalled);
@@ -124,14 +124,14 @@ fn split_line(line: &[u8], now_ms: u64) -> Option<(Duration, &str)> {
 
 fn write(path: &Path, lines: &[u8], max_bytes: u64) -> io::Result<()> {
     match fs::metadata(path) {
-        Ok(metadata) if metadata.len() >= max_bytes => fs::rename(path, previous(path))?,
+        Ok(metadata) if metadata.len() >= max_bytes => fs::rename(path, rotated_path(path))?,
         Ok(_) => {}
         Err(_) => path.parent().map_or(Ok(()), fs::create_dir_all)?,
     }
     File::options().append(true).create(true).mode(0o600).open(path)?.write_all(lines)
 }
 
-fn previous(path: &Path) -> PathBuf {
+fn rotated_path(path: &Path) -> PathBuf {
     path.with_extension("old")
 }
 
@@ -166,7 +166,7 @@ mod tests {
                 journal.append(&[entry]);
                 expected.push(entry);
             }
-            journal.written().await;
+            journal.wait_until_written().await;
         }
     }
 
@@ -178,7 +178,7 @@ mod tests {
                 let (journal, _) = open(&folder.path().join(name));
                 // No thread writes this entry.
                 journal.queue.send_modify(|queue| queue.appended += 1);
-                journal.written().await;
+                journal.wait_until_written().await;
             }
         };
         timeout(Duration::from_millis(750), request).await.unwrap();

@@ -8,11 +8,11 @@ use straightway_cache::{CacheError, Object, Purge};
 use straightway_mirrors::HubRequest;
 
 use super::error::StoreError;
-use super::responses::{ResponseStore, hidden};
+use super::responses::{ResponseStore, hidden_options};
 use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
-use crate::request::mirrored::{DIGEST, LENGTH, parsed};
+use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 
 /// Marks a key prefix that only other members protect from eviction. This character is prepended to the prefix in the local list of
 /// protected prefixes. No real key starts with it, so the entry protects nothing on this member.
@@ -112,7 +112,7 @@ impl ResponseStore {
 
     /// Whether `object` is a cached 404, 410, 451 or 5xx response. A kept (eviction-protected) response is served instead of such an error.
     pub fn is_withdrawal(object: &Object) -> bool {
-        let entry = StoredResponse::of(object.clone());
+        let entry = StoredResponse::from_object(object.clone());
         entry.is_some_and(|entry| matches!(entry.head.status().as_u16(), 404 | 410 | 451 | 500..))
     }
 
@@ -122,7 +122,7 @@ impl ResponseStore {
         if !self.is_kept(key) || self.cache.untimed().has_been_alone() {
             return Ok(());
         }
-        let mut writer = self.cache.writer(key, Some(0), hidden()).await?;
+        let mut writer = self.cache.writer(key, Some(0), hidden_options()).await?;
         writer.keep_when_expired();
         writer.finish(None).await.map(drop)
     }
@@ -156,7 +156,7 @@ impl ResponseStore {
         for key in [stem].into_iter().chain(forms) {
             let entry = store.reopen(key).await?;
             if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
-                content = content.merged(self.content_in(&entry));
+                content = content.merged(self.stem_content_of(&entry));
             }
         }
         Ok(content)
@@ -180,13 +180,15 @@ impl ResponseStore {
         join_all(purges.iter().map(|what| self.purge(what))).await;
     }
 
-    pub(super) fn content_in(&self, entry: &StoredResponse) -> StemContent {
+    pub(super) fn stem_content_of(&self, entry: &StoredResponse) -> StemContent {
         let key = ResponseKey::parse(&entry.object.meta().key);
         let fields = entry.head.headers();
         let is_name = key.form == KeyForm::Name;
-        let part = match entry.sliced() {
+        let part = match entry.sliced_body() {
             _ if is_name => StoredPart::Name,
-            Some(body) if !(0..body.count()).all(|index| self.may_hold(&body.key(index))) => {
+            Some(body)
+                if !(0..body.slice_count()).all(|index| self.may_hold(&body.slice_key(index))) =>
+            {
                 StoredPart::Nothing
             }
             _ => StoredPart::Body,
@@ -196,12 +198,12 @@ impl ResponseStore {
             opens_path: Some(key.opens_path()),
             is_striped: entry.is_striped(),
             is_unknown: false,
-            is_indivisible: !is_name && !entry.is_divisible(),
-            bytes: parsed(fields, &LENGTH).filter(|_| is_name).unwrap_or(entry.len()),
+            is_indivisible: !is_name && !entry.can_be_striped(),
+            bytes: parse_header(fields, &LENGTH_HEADER).filter(|_| is_name).unwrap_or(entry.len()),
             requested_ms: entry.head.times().requested.unix_ms(),
-            digest: parsed(fields, &DIGEST),
+            digest: parse_header(fields, &DIGEST_HEADER),
             commit: HubRequest::commit_of(fields).map(str::to_owned),
-            link: parsed(fields, &LINK).filter(|link: &String| link.len() <= MAX_LINK_BYTES),
+            link: parse_header(fields, &LINK).filter(|link: &String| link.len() <= MAX_LINK_BYTES),
             tags: entry.object.meta().tags.iter().cloned().collect(),
         }
     }

@@ -16,7 +16,7 @@ use super::timed::TimedCache;
 use crate::boxed;
 
 /// Pause between two attempts to make the purges durable.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A marker file that exists while acknowledged purges are not yet durable, and the task that retries those purges.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl PurgeMarker {
     }
 
     /// Whether the marker file exists, as left by an earlier process. An I/O error counts as `false`.
-    pub(super) fn is_left(&self) -> bool {
+    pub(super) fn exists_on_disk(&self) -> bool {
         self.path.exists()
     }
 
@@ -69,33 +69,33 @@ impl PurgeMarker {
             failures = state.failures;
         });
         if failures == 1 {
-            boxed::spawn(self.clone().keep(cache.clone()));
+            boxed::spawn(self.clone().maintain_file(cache.clone()));
         }
     }
 
     /// Counts a failed prefix or tag purge, and returns the total.
-    pub(super) fn count_scope(&self) -> usize {
+    pub(super) fn count_failed_bulk_purge(&self) -> usize {
         self.state.send_modify(|state| state.scopes += 1);
         self.state.borrow().scopes
     }
 
     /// Waits until a restart can no longer undo the failed purges, because the marker file exists or the purges have become durable.
-    pub(super) async fn secured(&self) {
+    pub(super) async fn wait_until_durable(&self) {
         drop(self.state.subscribe().wait_for(|state| state.exists || state.failures == 0).await);
     }
 
     /// Waits until the marker file exists, creating it has failed, or all purges have become durable.
-    pub(super) async fn attempted(&self) {
+    pub(super) async fn wait_for_write_attempt(&self) {
         let is_over = |state: &State| state.exists || state.is_refused || state.failures == 0;
         drop(self.state.subscribe().wait_for(is_over).await);
     }
 
-    async fn keep(self: Arc<Self>, cache: TimedCache) {
+    async fn maintain_file(self: Arc<Self>, cache: TimedCache) {
         loop {
             if !self.state.borrow().exists {
                 self.create().await;
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             let seen = self.state.borrow().failures;
             match cache.settle_purges().await {
                 Ok(()) => {}

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::key_locks::KeyTurn;
 use super::marker::{PurgeDoubt, PurgeMarker};
 use super::missed::MissedPurges;
-use super::replica::as_variant;
+use super::replica::split_variant_key;
 use super::responses::ResponseStore;
 use super::soft_purges::SoftPurges;
 use super::stored_response::SlicedBody;
@@ -37,7 +37,7 @@ impl ResponseStore {
     pub async fn with_marker(mut self, path: PathBuf) -> Self {
         self.doubt = Arc::new(PurgeDoubt::open(path.with_file_name("missed-purges")));
         let marker = PurgeMarker::new(path);
-        if marker.is_left() {
+        if marker.exists_on_disk() {
             tracing::warn!("the node stopped while a purge was overdue");
             if self.missed_purges(MissedPurges::Overdue).await.is_ok() {
                 marker.remove().await;
@@ -79,7 +79,7 @@ impl ResponseStore {
 
     /// Removes the marker file for non-durable purges. Call it only after the cache was closed with all purges durable.
     pub async fn remove_marker(&self) {
-        if let Some(marker) = self.marker.as_ref().filter(|marker| marker.is_left()) {
+        if let Some(marker) = self.marker.as_ref().filter(|marker| marker.exists_on_disk()) {
             marker.remove().await;
         }
     }
@@ -89,22 +89,23 @@ impl ResponseStore {
     pub fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let varied = match what {
-                Purge::Key(key) if self.before_removal(key).await => Some(key),
+                Purge::Key(key) if self.prepare_removal(key).await => Some(key),
                 _ => None,
             };
             // With too many rules, the cache would keep the cluster waiting although its disk answers.
-            let purged = timeout(DISK_TIMEOUT, self.start_purges(of_responses(what))).await;
+            let purged = timeout(DISK_TIMEOUT, self.start_purges(narrow_to_responses(what))).await;
             if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
-                tracing::warn!(what = ?shown(what), %error, "responses of origins cannot be purged now; they are hidden until they can");
+                tracing::warn!(what = ?redact_purge(what), %error, "responses of origins cannot be purged now; they are hidden until they can");
                 let Some(marker) = &self.marker else { return };
                 marker.note_failure(&self.cache);
-                if !matches!(what, Purge::Key(_)) && marker.count_scope() > MAX_FAILURES {
+                if !matches!(what, Purge::Key(_)) && marker.count_failed_bulk_purge() > MAX_FAILURES
+                {
                     drop(timeout(DISK_TIMEOUT, self.missed_purges(MissedPurges::Overdue)).await);
                     marker.note_failure(&self.cache);
                 }
-                if timeout(MARKER_TIMEOUT, marker.secured()).await.is_err() {
+                if timeout(MARKER_TIMEOUT, marker.wait_until_durable()).await.is_err() {
                     tracing::error!(
-                        what = ?shown(what),
+                        what = ?redact_purge(what),
                         "a restart would undo a purge; repeat it once the disk works"
                     );
                 }
@@ -136,7 +137,7 @@ impl ResponseStore {
 
     /// Purges all responses of origins, and nothing else.
     pub(super) async fn purge_all(&self) -> Result<(), CacheError> {
-        self.start_purges(of_responses(&Purge::All)).await
+        self.start_purges(narrow_to_responses(&Purge::All)).await
     }
 
     /// Removes all responses under `key`, because a request has modified the resource at the origin. The removal survives a restart, unless
@@ -149,7 +150,7 @@ impl ResponseStore {
             marker.note_failure(&self.cache);
             // The marker may lie on the disk that does not answer, and the client has to get the origin's response.
             let attempted = || async {
-                marker.attempted().await;
+                marker.wait_for_write_attempt().await;
                 Ok(())
             };
             if self.cache.watch.limit(DISK_TIMEOUT, attempted).await.is_err() {
@@ -168,7 +169,7 @@ impl ResponseStore {
         if !self.cache.may_hold(key) {
             return true;
         }
-        Box::pin(self.before_removal(key)).await;
+        Box::pin(self.prepare_removal(key)).await;
         let removed = self.cache.start_purge(Purge::Key(key.to_owned())).await;
         let hidden = |error: &_| tracing::debug!(key, %error, "an outdated response is hidden until it can be removed");
         removed.inspect_err(hidden).is_ok()
@@ -176,18 +177,18 @@ impl ResponseStore {
 
     /// Removes the slices of `body`. Also removes its response entry, unless another response has replaced that entry.
     pub(crate) async fn remove_sliced(&self, body: &SlicedBody) {
-        let turn = self.turn_at_head(body).await;
+        let turn = self.lock_head_key(body).await;
         if self.has_head_of(body).await {
             self.remove(&body.head_key).await;
         }
         drop(turn);
-        self.discard_slices(body, 0..body.count()).await;
+        self.discard_slices(body, 0..body.slice_count()).await;
     }
 
     /// Removes the response entry of an incomplete `body` whose missing slices the origin no longer serves. A kept (eviction-protected)
     /// body stays if another task has since completed it or spread it across members.
     pub(crate) async fn give_up_body(&self, body: &SlicedBody) {
-        let _turn = self.turn_at_head(body).await;
+        let _turn = self.lock_head_key(body).await;
         if self.has_head_of(body).await
             && !(self.is_kept(&body.head_key) && self.is_adopted(body).await)
         {
@@ -195,8 +196,9 @@ impl ResponseStore {
         }
     }
 
-    async fn turn_at_head(&self, body: &SlicedBody) -> KeyTurn {
-        self.turn_at(as_variant(&body.head_key).map_or(&body.head_key, |(list, ..)| list)).await
+    async fn lock_head_key(&self, body: &SlicedBody) -> KeyTurn {
+        self.lock_key(split_variant_key(&body.head_key).map_or(&body.head_key, |(list, ..)| list))
+            .await
     }
 
     /// Removes the unreachable variants of a purged `key` and returns their number. Any left over after a failure are eventually evicted.
@@ -220,11 +222,11 @@ impl ResponseStore {
 
 /// Whether a purge may cover responses of origins, and not only the node's own objects.
 pub fn may_cover_responses(what: &Purge) -> bool {
-    !of_responses(what).is_empty()
+    !narrow_to_responses(what).is_empty()
 }
 
 /// Returns a copy of `what` with the secrets in its URL redacted, for logging.
-fn shown(what: &Purge) -> Purge {
+fn redact_purge(what: &Purge) -> Purge {
     match what {
         Purge::Key(key) => Purge::Key(redacted(key).into_owned()),
         Purge::Prefix(prefix) => Purge::Prefix(redacted(prefix).into_owned()),
@@ -233,7 +235,7 @@ fn shown(what: &Purge) -> Purge {
 }
 
 /// Narrows `what` to cache purges that match origin responses. Objects uploaded to the cluster use different cache keys.
-fn of_responses(what: &Purge) -> Vec<Purge> {
+fn narrow_to_responses(what: &Purge) -> Vec<Purge> {
     let is_url = ResponseStore::is_response_key;
     let schemes_with = |prefix: &str| {
         let schemes = SCHEMES.into_iter().filter(|scheme| scheme.starts_with(prefix));

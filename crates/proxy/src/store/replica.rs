@@ -10,14 +10,14 @@ use sha2::{Digest as _, Sha256};
 use straightway_cache::CacheError;
 use straightway_mirrors::{Digest, Hasher, HubRequest};
 
-use super::attributes::{DecodedAttributes, SliceLayout, describe};
+use super::attributes::{DecodedAttributes, SliceLayout, decode_cached};
 use super::error::StoreError;
 use super::held::HeldSlices;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
-use crate::request::mirrored::{DIGEST, parsed};
+use crate::request::mirrored::{DIGEST_HEADER, parse_header};
 
 /// Maximum number of responses replicated per key prefix. Each user may have a separate response.
 const MAX_RESPONSES: usize = 1024;
@@ -52,7 +52,8 @@ pub(super) struct ReplicaSlices {
 impl Replica {
     /// Identifies the response across members, as `(request key, variant hash)`. The hash is `None` if the response does not vary.
     pub fn name(&self) -> (&str, Option<&str>) {
-        as_variant(&self.key).map_or((&self.key, None), |(key, _, variant)| (key, Some(variant)))
+        split_variant_key(&self.key)
+            .map_or((&self.key, None), |(key, _, variant)| (key, Some(variant)))
     }
 
     /// Whether a request for the URL finds this response directly. False for a body that is reachable only through a separate header entry.
@@ -125,14 +126,14 @@ impl ResponseStore {
         let mut replicas = Vec::new();
         for key in &keys {
             // A purge of its list leaves a variant behind.
-            if let Some((of_list, number, _)) = as_variant(key) {
-                let list = inspect(of_list)?.as_ref().and_then(describe);
+            if let Some((of_list, number, _)) = split_variant_key(key) {
+                let list = inspect(of_list)?.as_ref().and_then(decode_cached);
                 if !matches!(list, Some(DecodedAttributes::Variants(list)) if list.number == number)
                 {
                     continue;
                 }
             }
-            let entry = inspect(key)?.and_then(StoredResponse::of);
+            let entry = inspect(key)?.and_then(StoredResponse::from_object);
             replicas.extend(entry.and_then(|entry| self.replica_of(&entry)));
         }
         Ok(replicas)
@@ -149,7 +150,7 @@ impl ResponseStore {
                 Some(SliceLayout { is_striped: true, ..entry.slices.ok_or_else(not_striped)? });
             store.renew(&StoredResponse { slices, ..entry.clone() }, &entry.head).await;
         }
-        let body = store.open_replica(replica).await?.ok_or_else(unreadable)?.sliced();
+        let body = store.open_replica(replica).await?.ok_or_else(unreadable)?.sliced_body();
         let body = body.filter(|body| body.slices.is_striped).ok_or_else(not_striped)?;
         store.discard_slices(&body, parts).await;
         Ok(())
@@ -158,9 +159,9 @@ impl ResponseStore {
     /// Removes the corrupt `parts`, so that they are replicated or fetched again.
     pub async fn drop_wrong_parts(&self, replica: &Replica, parts: Vec<u64>) {
         let store = self.uncounted();
-        let _turn = store.turn_at(replica.name().0).await;
+        let _turn = store.lock_key(replica.name().0).await;
         let Ok(Some(entry)) = store.open_replica(replica).await else { return };
-        let sliced = entry.sliced();
+        let sliced = entry.sliced_body();
         // An import or a download may have brought other bytes of the same version since.
         let is_same = match sliced.as_ref().zip(replica.slices.as_ref()) {
             Some((body, slices)) => body.slices.number == slices.number,
@@ -198,13 +199,13 @@ impl ResponseStore {
             version: version_of(entry)?,
             time: (sent.as_secs(), times.requested.unix_ms()),
             len: entry.len(),
-            is_divisible: entry.is_divisible(),
-            slices: entry.sliced().map(|body| ReplicaSlices {
+            is_divisible: entry.can_be_striped(),
+            slices: entry.sliced_body().map(|body| ReplicaSlices {
                 number: body.slices.number,
                 len: body.slices.len,
                 held: self.held_slices(&body),
             }),
-            digest: parsed(entry.head.headers(), &DIGEST).filter(|_| has_file),
+            digest: parse_header(entry.head.headers(), &DIGEST_HEADER).filter(|_| has_file),
         })
     }
 }
@@ -218,7 +219,7 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
         return None;
     }
     let validator =
-        [DIGEST, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| fields.get(name));
+        [DIGEST_HEADER, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| fields.get(name));
     let requested_ms = if validator.is_some() { 0 } else { entry.head.times().requested.unix_ms() };
     let numbers = [
         status.as_u16().into(),
@@ -233,6 +234,6 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
 }
 
 /// Splits a variant's key into the variant list's key, the list's ID and the variant hash. `None` for other keys.
-pub(super) fn as_variant(key: &str) -> Option<(&str, u64, &str)> {
+pub(super) fn split_variant_key(key: &str) -> Option<(&str, u64, &str)> {
     ResponseKey::parse(key).variant.map(|variant| (variant.list, variant.number, variant.selector))
 }

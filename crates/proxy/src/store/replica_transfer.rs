@@ -11,12 +11,12 @@ use straightway_caching::{Policy, Stored};
 use thiserror::Error;
 
 use super::attributes::{self, SliceLayout};
-use super::replica::{Replica, as_variant, version_of};
-use super::responses::{ResponseStore, options};
+use super::replica::{Replica, split_variant_key, version_of};
+use super::responses::{ResponseStore, store_options};
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
 use super::variants::VariantList;
-use super::verified::{SummedObject, covers, stored_sum};
+use super::verified::{SummedObject, is_slice_verified, stored_sum};
 use crate::checksums::SliceSum;
 
 /// The disk timeout for copying a replica. It is long because no client is waiting.
@@ -102,22 +102,22 @@ impl ResponseStore {
             return Ok(None);
         }
         // A new member knows no earlier soft purges.
-        let marked = self.soft_purges.marked(&wanted.key, &entry.head, || None);
+        let marked = self.soft_purges.stale_copy_if_purged(&wanted.key, &entry.head, || None);
         let head = marked.as_ref().unwrap_or(&entry.head).to_bytes();
         let mut header =
             ReplicaHeader { applied, head, len: 0, variants: None, sum: None, is_right: false };
         if let Some(index) = wanted.slice {
-            let Some(body) = entry.sliced() else { return Ok(None) };
+            let Some(body) = entry.sliced_body() else { return Ok(None) };
             let Some(slice) = store.try_open_slice(&body, index).await? else { return Ok(None) };
             entry.object = slice;
             header.sum = stored_sum(&entry.object);
-            header.is_right = covers(&body, &entry.object);
-        } else if let Some((key, ..)) = as_variant(&wanted.key) {
+            header.is_right = is_slice_verified(&body, &entry.object);
+        } else if let Some((key, ..)) = split_variant_key(&wanted.key) {
             let Some(list) = store.cache.open_expired(key).await? else { return Ok(None) };
             header.variants = Some(list.attributes().to_vec());
         }
         header.len = entry.object.len();
-        Ok(Some((header, store.bytes_of(StoredResponse { slices: None, ..entry }).boxed())))
+        Ok(Some((header, store.stream_body(StoredResponse { slices: None, ..entry }).boxed())))
     }
 
     /// Copies `parts` of a response from `sources`, which must all have the same version, and then stores its head. `local` is this
@@ -136,7 +136,7 @@ impl ResponseStore {
         let (_, model) = *sources.first().ok_or(ReplicaError::NotSent)?;
         let Some(slices) = &model.slices else { return copy.store_head(None).await };
         if let Some(local) = local.filter(|local| local.version == model.version) {
-            let body = copy.store.open_replica(local).await?.and_then(|entry| entry.sliced());
+            let body = copy.store.open_replica(local).await?.and_then(|entry| entry.sliced_body());
             return copy.store_slices(&body.ok_or(ReplicaError::Outdated)?, parts).await;
         }
         let (header, end) = copy.pull(None).await?;
@@ -192,7 +192,7 @@ impl ReplicaCopy<'_> {
             .and_then(|bytes| VariantList::from_bytes(Bytes::copy_from_slice(bytes.get(1..)?)));
         let mut number = 0;
         for vary in list.ok_or(ReplicaError::NotSent)?.sets.iter().rev() {
-            number = self.store.list(key, vary).await?.number;
+            number = self.store.ensure_variant_list(key, vary).await?.number;
         }
         Ok(format!("{key}#{number:016x}-{variant}"))
     }
@@ -203,7 +203,8 @@ impl ReplicaCopy<'_> {
                 continue;
             }
             let (header, bytes) = self.pull(Some(index)).await?;
-            let writer = self.store.begin_slice(&body.key(index), &body.head, header.len).await?;
+            let writer =
+                self.store.begin_slice(&body.slice_key(index), &body.head, header.len).await?;
             let (mut writer, sum) = receive(writer, &header, bytes).await?;
             let kind = if header.is_right { SummedObject::RightSlice } else { SummedObject::Slice };
             kind.store_sum(&mut writer, &Policy::default(), &body.head, sum);
@@ -217,21 +218,21 @@ impl ReplicaCopy<'_> {
         let (header, bytes) = self.pull(None).await?;
         let key = self.key_for(&header).await?;
         let head = header.head()?;
-        let mut writer = store.cache.writer(&key, Some(header.len), options(&head)).await?;
+        let mut writer = store.cache.writer(&key, Some(header.len), store_options(&head)).await?;
         // The cache itself applies the purges that begin after the writer.
         if header.applied < self.members.last_purge() || store.doubt().is_some() {
             return Err(ReplicaError::Outdated);
         }
-        writer.set_attributes(attributes::of_response(&head, slices))?;
+        writer.set_attributes(attributes::encode_response(&head, slices))?;
         writer.keep_when_expired();
         let (writer, _) = receive(writer, &header, bytes).await?;
-        let request_key = as_variant(&key).map_or(&*key, |(list, ..)| list);
-        let _turn = store.turn_at(request_key).await;
-        let former = store.reopen_lasting(&key).await?;
+        let request_key = split_variant_key(&key).map_or(&*key, |(list, ..)| list);
+        let _turn = store.lock_key(request_key).await;
+        let former = store.reopen_unless_transient(&key).await?;
         if former.as_ref().and_then(version_of) != self.local.map(|local| local.version) {
             return Err(ReplicaError::Outdated);
         }
-        store.finish_successor(writer, &key, slices).await?;
+        store.commit_replacement(writer, &key, slices).await?;
         if slices.is_some() {
             store.add_spares(request_key, &key).await;
         }

@@ -19,7 +19,7 @@ use crate::boxed;
 use crate::key::ResponseKey;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
-use crate::store::attributes::{self, ALIAS, DecodedAttributes, SliceLayout, describe};
+use crate::store::attributes::{self, DecodedAttributes, SliceLayout, TYPE_ALIAS, decode_cached};
 use crate::store::centre_file::CentreFile;
 use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
@@ -30,13 +30,13 @@ use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
 use crate::store::tags::{OversizeWarnings, tags};
 use crate::store::timed::{DISK_TIMEOUT, TimedCache, TimedWriter};
 use crate::store::transient::TransientBodies;
-use crate::store::variants::{VariantList, joined, name_by_coding};
+use crate::store::variants::{VariantList, join_vary_lines, use_response_coding};
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// Maximum number of distinct `Vary` values per variant list. The oldest is dropped first.
-const MAX_SETS: usize = 8;
+const MAX_VARY_SETS: usize = 8;
 /// Maximum number of slices to look up when removing a body. Bounded because an origin can claim any length.
-const MAX_DISCARDED: usize = 64 * 1024;
+const MAX_DISCARDED_SLICES: usize = 64 * 1024;
 /// Maximum length of the media type in an object's metadata. Only listings use that copy, because the response head has the header too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
 
@@ -67,7 +67,7 @@ pub struct ResponseStore {
     has_default_limit: bool,
     /// The per-key locks that serialize updates to a [`VariantList`].
     list_locks: Arc<KeyLocks>,
-    /// The per-key locks for replacing a response. See [`Self::turn_at`].
+    /// The per-key locks for replacing a response. See [`Self::lock_key`].
     pub(super) head_locks: Arc<KeyLocks>,
     pub(crate) transient: TransientBodies,
 }
@@ -140,7 +140,7 @@ impl ResponseStore {
     }
 
     /// Adds an alias so that a variant is also found by its `Content-Language`, in addition to the request's `Accept-Language`.
-    async fn add_language(
+    async fn add_language_alias(
         &self,
         key: &str,
         own_key: &str,
@@ -153,7 +153,7 @@ impl ResponseStore {
         let mut request = request.clone();
         request.insert(ACCEPT_LANGUAGE, language.clone());
         let Some(DecodedAttributes::Variants(variants)) =
-            self.cache.open_expired(key).await?.as_ref().and_then(describe)
+            self.cache.open_expired(key).await?.as_ref().and_then(decode_cached)
         else {
             return Ok(());
         };
@@ -165,8 +165,8 @@ impl ResponseStore {
         if alias == own_key || self.reopen(&alias).await?.is_some() {
             return Ok(());
         }
-        let mut writer = self.cache.writer(&alias, Some(0), hidden()).await?;
-        writer.set_attributes([&[ALIAS], variant.as_bytes()].concat().into())?;
+        let mut writer = self.cache.writer(&alias, Some(0), hidden_options()).await?;
+        writer.set_attributes([&[TYPE_ALIAS], variant.as_bytes()].concat().into())?;
         writer.keep_when_expired();
         writer.finish(None).await.map(drop)
     }
@@ -180,11 +180,11 @@ impl ResponseStore {
         len: Option<u64>,
     ) -> Result<(TimedWriter, String), CacheError> {
         let key = request.key();
-        let known = self.cache.open_expired(key).await?.as_ref().and_then(describe);
+        let known = self.cache.open_expired(key).await?.as_ref().and_then(decode_cached);
         // Beside variants, a response without `Vary` is one of them: it fits requests that no other one fits.
         let is_alone = match &known {
             Some(DecodedAttributes::Variants(_)) => false,
-            Some(DecodedAttributes::Response(other, _)) => request.fits(other),
+            Some(DecodedAttributes::Response(other, _)) => request.matches_variant(other),
             _ => true,
         };
         let own_key = if is_alone && !head.headers().contains_key(VARY) {
@@ -193,10 +193,11 @@ impl ResponseStore {
             // Boxed, because most responses do not vary, and each would carry this state.
             Box::pin(self.add_variant(request, head, known)).await?
         };
-        let warn = |error: &_| self.oversized.note(key, error);
-        let mut writer = self.cache.writer(&own_key, len, options(head)).await.inspect_err(warn)?;
-        writer.set_attributes(attributes::of_response(head, None)).inspect_err(warn)?;
-        self.oversized.note_tags(key, head);
+        let warn = |error: &_| self.oversized.warn_if_oversize(key, error);
+        let mut writer =
+            self.cache.writer(&own_key, len, store_options(head)).await.inspect_err(warn)?;
+        writer.set_attributes(attributes::encode_response(head, None)).inspect_err(warn)?;
+        self.oversized.warn_if_tags_dropped(key, head);
         writer.keep_when_expired();
         Ok((writer, own_key))
     }
@@ -213,11 +214,11 @@ impl ResponseStore {
         let mut vary: HeaderMap =
             head.headers().get_all(VARY).iter().map(|value| (VARY, value.clone())).collect();
         let mut fields = head.selecting();
-        if let Some(scheme) = request.sent().get(X_FORWARDED_PROTO) {
+        if let Some(scheme) = request.origin_headers().get(X_FORWARDED_PROTO) {
             fields.insert(X_FORWARDED_PROTO, scheme.clone());
         }
         if request.policy().match_encoding {
-            name_by_coding(&mut fields, head);
+            use_response_coding(&mut fields, head);
         }
         // The scheme becomes part of the keys only once a response is needed for both.
         let is_other_scheme = |other: &Stored| {
@@ -231,7 +232,7 @@ impl ResponseStore {
             Some(DecodedAttributes::Response(other, _)) => is_other_scheme(&other),
             Some(DecodedAttributes::Variants(variants)) => {
                 let place = variants.key(key, &fields, &vary).unwrap_or_default();
-                variants.name_scheme()
+                variants.varies_by_scheme()
                     || self.reopen(&place).await?.is_some_and(|other| is_other_scheme(&other.head))
             }
             _ => false,
@@ -239,11 +240,14 @@ impl ResponseStore {
         if by_scheme {
             vary.append(VARY, X_FORWARDED_PROTO.into());
         }
-        let vary = joined(&vary);
-        let own_key =
-            self.list(key, &vary).await?.key(key, &fields, &vary).unwrap_or_else(|| key.to_owned());
+        let vary = join_vary_lines(&vary);
+        let own_key = self
+            .ensure_variant_list(key, &vary)
+            .await?
+            .key(key, &fields, &vary)
+            .unwrap_or_else(|| key.to_owned());
         if request.policy().match_language {
-            self.add_language(key, &own_key, &fields, head, &vary).await?;
+            self.add_language_alias(key, &own_key, &fields, head, &vary).await?;
         }
         Ok(own_key)
     }
@@ -289,8 +293,8 @@ impl ResponseStore {
         if is_outdated() {
             return Ok(None);
         }
-        writer.set_attributes(attributes::of_response(head, Some(slices)))?;
-        self.finish_successor(writer, &own_key, Some(slices)).await?;
+        writer.set_attributes(attributes::encode_response(head, Some(slices)))?;
+        self.commit_replacement(writer, &own_key, Some(slices)).await?;
         Box::pin(self.add_spares(request.key(), &own_key)).await;
         // Another response may have taken the key meanwhile, and the caller's bytes must not become a slice of that one.
         Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
@@ -307,7 +311,7 @@ impl ResponseStore {
 
     /// Restores the second copy of a sliced response's header object after a disk loss, in the background. If `entry` is the spare copy,
     /// rewrites it as the primary so that listings show it. If the spare is missing, creates one.
-    pub(super) fn mend_head(&self, entry: &StoredResponse) {
+    pub(super) fn repair_head(&self, entry: &StoredResponse) {
         if entry.slices.is_none() {
             return;
         }
@@ -318,7 +322,7 @@ impl ResponseStore {
             let object = entry.object.clone();
             boxed::spawn(async move {
                 // Read again, because the head of `entry` may have been widened for its request.
-                match StoredResponse::of(object) {
+                match StoredResponse::from_object(object) {
                     Some(entry) if is_spare => store.renew(&entry, &entry.head).await,
                     Some(entry) => store.cache.add_spare(&entry.object.meta().key).await,
                     None => {}
@@ -329,7 +333,7 @@ impl ResponseStore {
 
     /// Creates the slice layout for a new response. The slice keys include a new random ID, so leftover slices of a purged response are
     /// never reused.
-    pub(crate) fn new_slices(&self, is_striped: bool) -> Result<SliceLayout, CacheError> {
+    pub(crate) fn new_slice_layout(&self, is_striped: bool) -> Result<SliceLayout, CacheError> {
         Ok(SliceLayout { number: random()?, len: self.slice_len(), is_striped })
     }
 
@@ -340,10 +344,10 @@ impl ResponseStore {
         head: &Stored,
         len: u64,
     ) -> Result<TimedWriter, CacheError> {
-        let tags = options(head).tags;
+        let tags = store_options(head).tags;
         let mut writer =
-            self.cache.writer(key, Some(len), StoreOptions { tags, ..hidden() }).await?;
-        writer.set_attributes(attributes::of_response(head, None))?;
+            self.cache.writer(key, Some(len), StoreOptions { tags, ..hidden_options() }).await?;
+        writer.set_attributes(attributes::encode_response(head, None))?;
         writer.keep_when_expired();
         Ok(writer)
     }
@@ -359,23 +363,23 @@ impl ResponseStore {
         body: &SlicedBody,
         index: u64,
     ) -> Result<Option<Object>, CacheError> {
-        let object = self.cache.open_expired(&body.key(index)).await?;
-        let bytes = body.bytes(index);
+        let object = self.cache.open_expired(&body.slice_key(index)).await?;
+        let bytes = body.slice_range(index);
         Ok(object.filter(|object| object.len() == bytes.end - bytes.start))
     }
 
-    /// Opens a slice that will be read much later. Returns `None` if the slice is missing or the cache fails. Call [`Self::is_sound`] just
+    /// Opens a slice that will be read much later. Returns `None` if the slice is missing or the cache fails. Call [`Self::is_intact`] just
     /// before reading, to check for corruption.
     pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
-        let key = body.key(index);
-        let bytes = body.bytes(index);
+        let key = body.slice_key(index);
+        let bytes = body.slice_range(index);
         let object =
             self.cache.open_slice(&key, body.len).await.ok_or_log("a slice cannot be read")??;
         (object.len() == bytes.end - bytes.start).then_some(object)
     }
 
     /// Checks a pinned slice for corruption just before it is read. Slices of short bodies were already checked when they were pinned.
-    pub(crate) async fn is_sound(&self, slice: &Object) -> bool {
+    pub(crate) async fn is_intact(&self, slice: &Object) -> bool {
         let verified = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify_ahead()).await;
         // The reader of a stalled disk knows best what to do.
         matches!(verified, Ok(()) | Err(CacheError::Stalled))
@@ -426,7 +430,7 @@ impl ResponseStore {
     }
 
     /// Returns the variant list for `key`, creating it or adding `vary` to it as needed.
-    pub(super) async fn list(
+    pub(super) async fn ensure_variant_list(
         &self,
         key: &str,
         vary: &HeaderMap,
@@ -434,7 +438,7 @@ impl ResponseStore {
         // Two first variants would otherwise each make a list, and no request would find the variant of the replaced one.
         let _changing = self.list_locks.lock(key).await;
         let object = self.cache.open_expired(key).await?;
-        let known = object.as_ref().and_then(describe);
+        let known = object.as_ref().and_then(decode_cached);
         if let (Some(DecodedAttributes::Variants(known)), Some(object)) = (known, &object) {
             if known.sets.first() == Some(vary)
                 || vary.is_empty() && known.sets.last() == Some(vary)
@@ -443,16 +447,16 @@ impl ResponseStore {
             }
             let others = known.sets.iter().filter(|set| *set != vary).cloned();
             let mut sets: Vec<_> =
-                [vary.clone()].into_iter().chain(others).take(MAX_SETS).collect();
+                [vary.clone()].into_iter().chain(others).take(MAX_VARY_SETS).collect();
             // The one without names is tried last.
             sets.sort_by_key(HeaderMap::is_empty);
             let variants = VariantList { number: known.number, sets };
             // This fails if a purge has removed the list. A writer cannot check that, because a hidden object counts as absent.
-            self.cache.renew(object, variants.to_bytes(), hidden().ttl, Vec::new()).await?;
+            self.cache.renew(object, variants.to_bytes(), hidden_options().ttl, Vec::new()).await?;
             return Ok(Arc::new(variants));
         }
         let variants = VariantList { number: random()?, sets: vec![vary.clone()] };
-        let mut writer = self.cache.writer(key, Some(0), hidden()).await?;
+        let mut writer = self.cache.writer(key, Some(0), hidden_options()).await?;
         writer.set_attributes(variants.to_bytes())?;
         writer.keep_when_expired();
         writer.finish(None).await?;
@@ -463,7 +467,7 @@ impl ResponseStore {
     /// differ, removes the response, because a purge by the new tags would miss it.
     pub(crate) async fn renew(&self, entry: &StoredResponse, head: &Stored) {
         let object = &entry.object;
-        let attributes = attributes::of_response(head, entry.slices);
+        let attributes = attributes::encode_response(head, entry.slices);
         let tags = tags(head).map(str::to_owned).collect();
         let key = &object.meta().key;
         let renewed = self.cache.renew(object, attributes, Some(ttl(head)), tags).await;
@@ -472,11 +476,11 @@ impl ResponseStore {
             Box::pin(self.cache.add_spare(key)).await;
         }
         let Err(error) = renewed else {
-            self.oversized.note_tags(ResponseKey::parse(key).url, head);
+            self.oversized.warn_if_tags_dropped(ResponseKey::parse(key).url, head);
             return;
         };
         tracing::debug!(key, %error, "a newer head was not stored");
-        self.oversized.note(ResponseKey::parse(key).url, &error);
+        self.oversized.warn_if_oversize(ResponseKey::parse(key).url, &error);
         // A purge of the new tags would miss it, unless another request has renewed it.
         if !entry.has_tags_of(head)
             && !matches!(self.reopen(key).await, Ok(Some(now)) if now.has_tags_of(head))
@@ -487,16 +491,18 @@ impl ResponseStore {
 
     /// Opens a response by the key that [`Self::begin`] returned.
     pub(crate) async fn reopen(&self, own_key: &str) -> Result<Option<StoredResponse>, CacheError> {
-        Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
+        Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::from_object))
     }
 
     /// Prepares for a purge of `key` by removing the response's slices in the background, because key scans do not find slices. Returns
     /// whether `key` holds a [`VariantList`].
-    pub(crate) async fn before_removal(&self, key: &str) -> bool {
+    pub(crate) async fn prepare_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
         let varies =
-            matches!(object.as_ref().and_then(describe), Some(DecodedAttributes::Variants(_)));
-        if let Some(body) = object.and_then(StoredResponse::of).and_then(|entry| entry.sliced()) {
+            matches!(object.as_ref().and_then(decode_cached), Some(DecodedAttributes::Variants(_)));
+        if let Some(body) =
+            object.and_then(StoredResponse::from_object).and_then(|entry| entry.sliced_body())
+        {
             self.discard_in_background(body);
         }
         varies
@@ -506,16 +512,17 @@ impl ResponseStore {
     /// their slices.
     pub(super) fn discard_in_background(&self, body: SlicedBody) {
         let store = self.clone();
-        boxed::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
+        boxed::spawn(async move { store.discard_slices(&body, 0..body.slice_count()).await });
     }
 
-    /// Removes the slices at `indices`, at most [`MAX_DISCARDED`]. Any others stay until they are evicted.
+    /// Removes the slices at `indices`, at most [`MAX_DISCARDED_SLICES`]. Any others stay until they are evicted.
     pub(crate) async fn discard_slices(
         &self,
         body: &SlicedBody,
         indices: impl IntoIterator<Item = u64>,
     ) {
-        let keys = indices.into_iter().take(MAX_DISCARDED).map(|index| body.key(index));
+        let keys =
+            indices.into_iter().take(MAX_DISCARDED_SLICES).map(|index| body.slice_key(index));
         let keys: Vec<_> = keys.filter(|key| self.may_hold(key)).collect();
         for keys in keys.chunks(64) {
             if let Err(error) = self.cache.discard(keys).await {
@@ -552,12 +559,12 @@ impl ResponseStore {
 }
 
 /// Returns the store options for auxiliary objects, such as slices and variant lists. A TTL of zero hides them from listings.
-pub(super) fn hidden() -> StoreOptions {
+pub(super) fn hidden_options() -> StoreOptions {
     StoreOptions { ttl: Some(Duration::ZERO), ..StoreOptions::default() }
 }
 
 /// Returns the TTL that listings show for a response. Freshness is decided from the head instead. Never zero, which would make the response
-/// [`hidden`].
+/// [`hidden_options`].
 fn ttl(head: &Stored) -> Duration {
     head.freshness().lifetime().max(Duration::from_millis(1))
 }
@@ -570,7 +577,7 @@ fn random() -> Result<u64, CacheError> {
     })
 }
 
-pub(super) fn options(head: &Stored) -> StoreOptions {
+pub(super) fn store_options(head: &Stored) -> StoreOptions {
     let content_type = head.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     StoreOptions {
         content_type: content_type

@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::replace::replace_file;
-use super::soft_rules::{POINTERS, SoftRules};
+use super::soft_rules::{POINTER_RULE_PREFIX, SoftRules};
 use super::tags::tags;
 use crate::clock::now_ms;
 
@@ -46,7 +46,7 @@ impl SoftPurges {
         let found = spawn_blocking(move || read(&file)).await.unwrap_or_else(|end| Err(end.into()));
         let purges = Self { path: Some(path.clone()), ..Self::default() };
         match found {
-            Ok(found) => purges.change(|rules| {
+            Ok(found) => purges.update_rules(|rules| {
                 *rules = found;
                 rules.correct_clock(now_ms());
             }),
@@ -61,23 +61,23 @@ impl SoftPurges {
 
     /// Applies a soft purge and saves it to the rules file. If saving fails, the purge still applies until the process exits.
     pub(super) async fn add(&self, what: &Purge) -> io::Result<()> {
-        self.change(|rules| rules.add(what, now_ms()));
+        self.update_rules(|rules| rules.add(what, now_ms()));
         self.save().await
     }
 
     async fn save(&self) -> io::Result<()> {
-        let written = timeout(FILE_TIMEOUT, self.write(self.count())).await;
+        let written = timeout(FILE_TIMEOUT, self.write(self.update_count())).await;
         written.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
     }
 
     /// Returns the number of rule updates since startup. If the number is unchanged, no soft purge has happened in between.
-    pub(crate) fn count(&self) -> u64 {
+    pub(crate) fn update_count(&self) -> u64 {
         self.count.load(Ordering::Acquire)
     }
 
     /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `pointer` returns the URL if the response
     /// is a mirror's mutable resource, such as a tag.
-    pub(crate) fn marked<'a>(
+    pub(crate) fn stale_copy_if_purged<'a>(
         &self,
         key: &str,
         head: &Stored,
@@ -95,7 +95,7 @@ impl SoftPurges {
             .then(|| head.stale_since(Timestamp::from_unix_ms(purged_ms.min(now_ms()))))
     }
 
-    fn change(&self, change: impl FnOnce(&mut SoftRules)) {
+    fn update_rules(&self, change: impl FnOnce(&mut SoftRules)) {
         let _changing = self.changing.lock();
         let mut rules = SoftRules::clone(&self.rules.load());
         change(&mut rules);
@@ -111,7 +111,7 @@ impl SoftPurges {
         if *written >= wanted {
             return Ok(());
         }
-        let count = self.count();
+        let count = self.update_count();
         let rules = self.rules.load_full();
         let path = self.path.clone();
         let work = move || {
@@ -135,7 +135,7 @@ impl SoftPurges {
         let Ok(found) = serde_json::from_slice(exported) else {
             return self.add(&Purge::All).await;
         };
-        self.change(|rules| {
+        self.update_rules(|rules| {
             rules.merge(found);
             rules.correct_clock(now_ms());
         });
@@ -147,7 +147,7 @@ impl SoftPurges {
 /// lowercased, because some services ignore case.
 pub(crate) fn pointer_rule(url: &str) -> String {
     let url = &url[..url.floor_char_boundary(MAX_POINTER_BYTES)];
-    format!("{POINTERS}{}", url.to_ascii_lowercase())
+    format!("{POINTER_RULE_PREFIX}{}", url.to_ascii_lowercase())
 }
 
 fn read(path: &Path) -> io::Result<SoftRules> {

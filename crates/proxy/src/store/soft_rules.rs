@@ -13,9 +13,9 @@ const MAX_RULES: usize = 1024;
 const MAX_BYTES: usize = 256 * 1024;
 /// How far in the future a rule's time may be. A rule that lies further in the future comes from a wrong clock, and
 /// would keep its responses stale until then.
-const MAX_AHEAD_MS: u64 = 3_600_000;
+const MAX_FUTURE_MS: u64 = 3_600_000;
 /// The prefix of rules that target mirrors' mutable resources, such as tags. No real key has this prefix.
-pub(super) const POINTERS: &str = "http://#";
+pub(super) const POINTER_RULE_PREFIX: &str = "http://#";
 
 /// The time of the last soft purge of each key, prefix and tag, in milliseconds since the Unix epoch. 0 stands for none.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ impl SoftRules {
             _ => &mut self.all,
         };
         *time = now_ms.max(*time);
-        self.fold();
+        self.merge_oldest();
     }
 
     /// Merges in the rules of `other`. For a key, prefix or tag present in both, the later time wins.
@@ -50,40 +50,39 @@ impl SoftRules {
                 *known = time.max(*known);
             }
         }
-        self.fold();
+        self.merge_oldest();
     }
 
     /// Merges the oldest rules into the catch-all rule until the remaining rules fit the limits.
-    fn fold(&mut self) {
+    fn merge_oldest(&mut self) {
         loop {
             let all = self.all;
             for rules in [&mut self.keys, &mut self.prefixes, &mut self.tags] {
                 rules.retain(|_, time| *time > all);
             }
-            let bytes: usize = self.each().map(|(text, _)| text.len()).sum();
-            if self.each().count() <= MAX_RULES && bytes <= MAX_BYTES {
+            let bytes: usize = self.all_rules().map(|(text, _)| text.len()).sum();
+            if self.all_rules().count() <= MAX_RULES && bytes <= MAX_BYTES {
                 return;
             }
             // Writes through mirrors must not make other responses stale.
-            let pointers = self
-                .prefixes
-                .iter()
-                .filter(|(text, _)| text.strip_prefix(POINTERS).is_some_and(|url| !url.is_empty()));
+            let pointers = self.prefixes.iter().filter(|(text, _)| {
+                text.strip_prefix(POINTER_RULE_PREFIX).is_some_and(|url| !url.is_empty())
+            });
             if let Some((time, text)) = pointers.map(|(text, time)| (*time, text.clone())).min() {
                 self.prefixes.remove(&text);
-                let of_all = self.prefixes.entry(POINTERS.to_owned()).or_default();
+                let of_all = self.prefixes.entry(POINTER_RULE_PREFIX.to_owned()).or_default();
                 *of_all = time.max(*of_all);
                 continue;
             }
-            self.all = self.each().map(|(_, time)| *time).min().unwrap_or(all);
+            self.all = self.all_rules().map(|(_, time)| *time).min().unwrap_or(all);
         }
     }
 
-    /// Resets timestamps that are more than [`MAX_AHEAD_MS`] in the future to `now_ms`, because they come from a wrong clock.
+    /// Resets timestamps that are more than [`MAX_FUTURE_MS`] in the future to `now_ms`, because they come from a wrong clock.
     pub(super) fn correct_clock(&mut self, now_ms: u64) {
         let rules = [&mut self.keys, &mut self.prefixes, &mut self.tags];
         for time in rules.into_iter().flat_map(BTreeMap::values_mut).chain([&mut self.all]) {
-            if time.saturating_sub(now_ms) > MAX_AHEAD_MS {
+            if time.saturating_sub(now_ms) > MAX_FUTURE_MS {
                 *time = now_ms;
             }
         }
@@ -91,7 +90,7 @@ impl SoftRules {
 
     /// The time of the newest rule.
     pub(super) fn newest(&self) -> u64 {
-        self.each().map(|(_, time)| *time).fold(self.all, u64::max)
+        self.all_rules().map(|(_, time)| *time).fold(self.all, u64::max)
     }
 
     /// The time of the newest rule that covers a response with this key and these tags.
@@ -122,7 +121,7 @@ impl SoftRules {
         newest
     }
 
-    fn each(&self) -> impl Iterator<Item = (&String, &u64)> {
+    fn all_rules(&self) -> impl Iterator<Item = (&String, &u64)> {
         self.keys.iter().chain(&self.prefixes).chain(&self.tags)
     }
 }
@@ -139,9 +138,12 @@ mod tests {
     fn rules_for_pointers_are_folded_into_one_that_covers_nothing_else() {
         let mut rules = SoftRules::default();
         for time in 1..=MAX_RULES as u64 + 2 {
-            rules.add(&Purge::Prefix(format!("{POINTERS}{time}/")), time);
+            rules.add(&Purge::Prefix(format!("{POINTER_RULE_PREFIX}{time}/")), time);
         }
-        assert_eq!((rules.newest_by_prefix(&format!("{POINTERS}1/")), rules.all), (3, 0));
+        assert_eq!(
+            (rules.newest_by_prefix(&format!("{POINTER_RULE_PREFIX}1/")), rules.all),
+            (3, 0)
+        );
     }
 
     #[test]
@@ -157,7 +159,7 @@ mod tests {
         assert_eq!(keys.map(|key| newest(&rules, key, "u")), [2, 3, 2, 2, 6, 0, 7, 0, 0]);
         assert_eq!((newest(&rules, "k", "t"), rules.newest()), (8, 8));
         rules.add(&Purge::All, 9);
-        assert_eq!((newest(&rules, "", ""), rules.each().count()), (9, 0));
+        assert_eq!((newest(&rules, "", ""), rules.all_rules().count()), (9, 0));
     }
 
     #[test]
@@ -169,7 +171,7 @@ mod tests {
             for time in 1..=last {
                 rules.add(&Purge::Key(key(time)), time);
             }
-            assert_eq!((rules.each().count(), newest(&rules, "other", "")), (kept, 5));
+            assert_eq!((rules.all_rules().count(), newest(&rules, "other", "")), (kept, 5));
             assert!((1..=last).all(|time| newest(&rules, &key(time), "") >= time));
         }
     }

@@ -8,7 +8,7 @@ use straightway_caching::{Stored, Timestamp};
 
 use crate::extent::is_part;
 use crate::request::stripe::StripeLayout;
-use crate::store::attributes::{DecodedAttributes, SliceLayout, describe};
+use crate::store::attributes::{DecodedAttributes, SliceLayout, decode_cached};
 use crate::store::tags::tags;
 
 /// Maximum slice size in bytes. Small caches use smaller slices.
@@ -31,16 +31,18 @@ pub(crate) fn slice_len(max_object: u64) -> u64 {
 }
 
 /// Whether `head` belongs to a partial response that an earlier release wrongly stored as a complete one.
-pub(super) fn is_false_whole(head: &Stored) -> bool {
+pub(super) fn is_mislabelled_partial(head: &Stored) -> bool {
     is_part(head.status(), head.headers())
 }
 
 impl StoredResponse {
     /// Decodes `object` as a response. Returns `None` for other kinds of objects, and for a partial response that was wrongly stored as
     /// complete.
-    pub(crate) fn of(object: Object) -> Option<Self> {
-        let DecodedAttributes::Response(head, slices) = describe(&object)? else { return None };
-        (!is_false_whole(&head)).then_some(Self { head, object, slices })
+    pub(crate) fn from_object(object: Object) -> Option<Self> {
+        let DecodedAttributes::Response(head, slices) = decode_cached(&object)? else {
+            return None;
+        };
+        (!is_mislabelled_partial(&head)).then_some(Self { head, object, slices })
     }
 
     /// Whether the stored object has exactly the tags of `head`.
@@ -54,7 +56,7 @@ impl StoredResponse {
     }
 
     /// Whether the body could be spread over several cluster members. That requires a sliced body and a response that can be fresh.
-    pub(crate) fn is_divisible(&self) -> bool {
+    pub(crate) fn can_be_striped(&self) -> bool {
         self.slices.is_some() && !self.head.is_never_fresh()
     }
 
@@ -66,12 +68,12 @@ impl StoredResponse {
 
     /// Whether this response supersedes the one that the caller saw earlier: its status is below 400, and its receive time differs from
     /// `seen`.
-    pub(crate) fn has_overtaken(&self, seen: Option<Timestamp>) -> bool {
+    pub(crate) fn supersedes(&self, seen: Option<Timestamp>) -> bool {
         self.head.status().as_u16() < 400 && seen != Some(self.head.times().received)
     }
 
     /// Returns a description of the body's slices, or `None` if the body is stored in one piece.
-    pub(crate) fn sliced(&self) -> Option<SlicedBody> {
+    pub(crate) fn sliced_body(&self) -> Option<SlicedBody> {
         let slices = self.slices?;
         let head = self.head.clone();
         Some(SlicedBody {
@@ -101,26 +103,26 @@ pub(crate) struct SlicedBody {
 
 impl SlicedBody {
     /// The number of slices.
-    pub(crate) fn count(&self) -> u64 {
+    pub(crate) fn slice_count(&self) -> u64 {
         self.len.div_ceil(self.slices.len)
     }
 
-    pub(crate) fn key(&self, index: u64) -> String {
+    pub(crate) fn slice_key(&self, index: u64) -> String {
         format!("{}#{:016x}.{index:x}", self.head_key, self.slices.number)
     }
 
     /// The lengths of the body and of its slices.
-    pub(crate) fn stripes(&self) -> StripeLayout {
+    pub(crate) fn stripe_layout(&self) -> StripeLayout {
         StripeLayout { len: self.len, slice_len: self.slices.len, is_new: false }
     }
 
     /// Returns the byte range of slice `index`.
-    pub(crate) fn bytes(&self, index: u64) -> Range<u64> {
+    pub(crate) fn slice_range(&self, index: u64) -> Range<u64> {
         self.slices.range(index, self.len)
     }
 
     /// Returns the indices of the slices that overlap `bytes`.
-    pub(crate) fn indices(&self, bytes: &Range<u64>) -> Range<u64> {
+    pub(crate) fn slice_indices(&self, bytes: &Range<u64>) -> Range<u64> {
         bytes.start / self.slices.len..bytes.end.min(self.len).div_ceil(self.slices.len)
     }
 }

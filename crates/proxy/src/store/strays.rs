@@ -21,7 +21,7 @@ impl StraySlices {
         replica.slices.as_ref().is_some_and(|slices| slices.number == self.number)
     }
 
-    fn lie_under(&self, head: &StoredResponse) -> bool {
+    fn belong_to_head(&self, head: &StoredResponse) -> bool {
         head.slices.is_some_and(|slices| slices.number == self.number)
     }
 }
@@ -34,9 +34,9 @@ impl ResponseStore {
         let keys =
             store.cache.try_sorted_keys(&format!("{stem}#"), max_keys).await.unwrap_or_default();
         let mut strays = Vec::new();
-        for slices in by_body(keys) {
+        for slices in group_by_body(keys) {
             if let Ok(head) = store.reopen(&slices.head_key).await
-                && !head.is_some_and(|head| slices.lie_under(&head))
+                && !head.is_some_and(|head| slices.belong_to_head(&head))
             {
                 strays.push(slices);
             }
@@ -48,9 +48,9 @@ impl ResponseStore {
     /// being copied to this node. Errors are ignored.
     pub async fn drop_stray_slices(&self, slices: &StraySlices) {
         let store = self.uncounted();
-        let _turn = store.turn_at(&slices.head_key).await;
+        let _turn = store.lock_key(&slices.head_key).await;
         let is_useless = match store.reopen(&slices.head_key).await {
-            Ok(Some(head)) => !slices.lie_under(&head),
+            Ok(Some(head)) => !slices.belong_to_head(&head),
             Ok(None) => !self.may_hold(&slices.head_key),
             Err(_) => false,
         };
@@ -67,7 +67,7 @@ impl ResponseStore {
         let store = self.uncounted();
         for slices in self.stray_slices(stem).await {
             if let Ok(Some(head)) = store.reopen(&slices.head_key).await
-                && !slices.lie_under(&head)
+                && !slices.belong_to_head(&head)
                 && (self.has_body(&head) || head.is_striped() && is_settled())
             {
                 // Otherwise the next call tries again.
@@ -77,12 +77,12 @@ impl ResponseStore {
     }
 
     fn has_body(&self, head: &StoredResponse) -> bool {
-        self.content_in(head).part == StoredPart::Body
+        self.stem_content_of(head).part == StoredPart::Body
     }
 }
 
 /// Groups the slice keys in the sorted `keys` by body, ignoring other keys.
-fn by_body(keys: Vec<String>) -> Vec<StraySlices> {
+fn group_by_body(keys: Vec<String>) -> Vec<StraySlices> {
     let mut bodies = Vec::<StraySlices>::new();
     for key in keys {
         let ResponseKey { head, sliced_body: Some(number), .. } = ResponseKey::parse(&key) else {

@@ -9,13 +9,13 @@ use super::timed::TimedWriter;
 
 impl ResponseStore {
     /// Locks a request's key, so that one task at a time reads its response and decides whether to replace it.
-    pub(crate) async fn turn_at(&self, key: &str) -> KeyTurn {
+    pub(crate) async fn lock_key(&self, key: &str) -> KeyTurn {
         self.head_locks.lock(key).await
     }
 
     /// Opens the response stored under `own_key`. Returns `None` if it is missing or temporary, meaning that it will be discarded once its
     /// current readers finish.
-    pub(super) async fn reopen_lasting(
+    pub(super) async fn reopen_unless_transient(
         &self,
         own_key: &str,
     ) -> Result<Option<StoredResponse>, CacheError> {
@@ -24,14 +24,14 @@ impl ResponseStore {
 
     /// Commits a response (only its head, if `slices` is set), then frees the slices of the response it replaces. A failed commit leaves
     /// the old response intact.
-    pub(crate) async fn finish_successor(
+    pub(crate) async fn commit_replacement(
         &self,
         writer: TimedWriter,
         own_key: &str,
         slices: Option<SliceLayout>,
     ) -> Result<(), CacheError> {
         let former = self.uncounted().reopen(own_key).await.unwrap_or_default();
-        let former = former.and_then(|entry| entry.sliced());
+        let former = former.and_then(|entry| entry.sliced_body());
         writer.finish(None).await?;
         let number = slices.map(|slices| slices.number);
         if let Some(body) = former.filter(|body| Some(body.slices.number) != number) {

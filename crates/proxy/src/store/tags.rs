@@ -15,45 +15,48 @@ const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 const SURROGATE_KEY: HeaderName = HeaderName::from_static("surrogate-key");
 /// Varnish's response header for purge tags, separated by white space or commas.
 const XKEY: HeaderName = HeaderName::from_static("xkey");
-static FIELDS: [HeaderName; 3] = [CACHE_TAG, SURROGATE_KEY, XKEY];
-/// Maximum number of warnings per `PERIOD`. Each URL is logged at most once per period.
+static TAG_HEADERS: [HeaderName; 3] = [CACHE_TAG, SURROGATE_KEY, XKEY];
+/// Maximum number of warnings per `WARNING_PERIOD`. Each URL is logged at most once per period.
 const MAX_WARNINGS: usize = 10;
 /// The rate-limiting period for warnings about oversized tags or headers.
-const PERIOD: Duration = Duration::from_mins(1);
+const WARNING_PERIOD: Duration = Duration::from_mins(1);
 
 /// Maximum number of tags per object.
 const MAX_TAGS: usize = 64;
 /// Maximum length of one tag.
 const MAX_TAG_BYTES: usize = 1024;
 /// Maximum combined size of an object's tags and attributes.
-const MAX_BYTES: usize = 17 * 1024;
+const MAX_METADATA_BYTES: usize = 17 * 1024;
 /// Maximum number of bytes that precede the response head in an object's attributes.
 const BEFORE_HEAD_BYTES: usize = 17;
 
 /// Returns a response's purge tags without duplicates. Origins may repeat a tag in several headers, to support different caches.
 pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
-    fitting(head).0.into_iter()
+    tags_within_limits(head).0.into_iter()
 }
 
 /// Returns the response's tags, and whether any were dropped. `Surrogate-Key` and `xkey` target caches with other limits, so their excess
 /// tags are dropped instead of making the response uncacheable.
-fn fitting(head: &Stored) -> (Vec<&str>, bool) {
+fn tags_within_limits(head: &Stored) -> (Vec<&str>, bool) {
     // Most responses have none, and one pass over their names is cheaper than a search for each.
-    if !head.headers().keys().any(|name| FIELDS.contains(name)) {
+    if !head.headers().keys().any(|name| TAG_HEADERS.contains(name)) {
         return (Vec::new(), false);
     }
     let mut seen = BTreeSet::new();
     let mut tags: Vec<&str> =
-        words(head, CACHE_TAG, b",").filter(|tag| seen.insert(*tag)).collect();
+        split_header(head, CACHE_TAG, b",").filter(|tag| seen.insert(*tag)).collect();
     let mut used = None;
     let mut is_cut = false;
-    let others = words(head, SURROGATE_KEY, b" \t").chain(words(head, XKEY, b", \t"));
+    let others = split_header(head, SURROGATE_KEY, b" \t").chain(split_header(head, XKEY, b", \t"));
     for tag in others.filter(|tag| seen.insert(*tag)) {
         let used: &mut usize = used.get_or_insert_with(|| {
             let tag_bytes: usize = tags.iter().copied().map(str::len).sum();
             BEFORE_HEAD_BYTES + head.to_bytes().len() + tag_bytes
         });
-        if tags.len() < MAX_TAGS && tag.len() <= MAX_TAG_BYTES && *used + tag.len() <= MAX_BYTES {
+        if tags.len() < MAX_TAGS
+            && tag.len() <= MAX_TAG_BYTES
+            && *used + tag.len() <= MAX_METADATA_BYTES
+        {
             *used += tag.len();
             tags.push(tag);
         } else {
@@ -63,7 +66,7 @@ fn fitting(head: &Stored) -> (Vec<&str>, bool) {
     (tags, is_cut)
 }
 
-fn words<'a>(
+fn split_header<'a>(
     head: &'a Stored,
     name: HeaderName,
     separators: &'a [u8],
@@ -81,9 +84,9 @@ pub(super) struct OversizeWarnings(Mutex<Vec<(String, Instant)>>);
 
 impl OversizeWarnings {
     /// Logs a rate-limited warning if `error` means that the response's tags or headers are too large to store.
-    pub(super) fn note(&self, key: &str, error: &CacheError) {
+    pub(super) fn warn_if_oversize(&self, key: &str, error: &CacheError) {
         if let CacheError::MetadataTooLong { what, len, limit } = error
-            && self.admits(key, Instant::now())
+            && self.should_warn(key, Instant::now())
         {
             tracing::warn!(
                 url = &*redacted(key),
@@ -93,8 +96,8 @@ impl OversizeWarnings {
     }
 
     /// Warns if a response is stored without some of its tags.
-    pub(super) fn note_tags(&self, key: &str, head: &Stored) {
-        if fitting(head).1 && self.admits(key, Instant::now()) {
+    pub(super) fn warn_if_tags_dropped(&self, key: &str, head: &Stored) {
+        if tags_within_limits(head).1 && self.should_warn(key, Instant::now()) {
             tracing::warn!(
                 url = &*redacted(key),
                 "a response is stored without some tags of Surrogate-Key or xkey, so a purge by those will miss it; have the origin send fewer or shorter tags"
@@ -102,9 +105,9 @@ impl OversizeWarnings {
         }
     }
 
-    fn admits(&self, key: &str, now: Instant) -> bool {
+    fn should_warn(&self, key: &str, now: Instant) -> bool {
         let mut warned = self.0.lock();
-        warned.retain(|(_, when)| now.duration_since(*when) < PERIOD);
+        warned.retain(|(_, when)| now.duration_since(*when) < WARNING_PERIOD);
         let is_new = warned.len() < MAX_WARNINGS && warned.iter().all(|(known, _)| known != key);
         if is_new {
             warned.push((key.to_owned(), now));
@@ -121,8 +124,9 @@ mod tests {
     fn a_period_names_a_limited_number_of_urls_once_each() {
         let oversized = OversizeWarnings::default();
         let now = Instant::now();
-        for now in [now, now + PERIOD] {
-            let admitted = (0..100).filter(|turn| oversized.admits(&(turn / 2).to_string(), now));
+        for now in [now, now + WARNING_PERIOD] {
+            let admitted =
+                (0..100).filter(|turn| oversized.should_warn(&(turn / 2).to_string(), now));
             assert!(admitted.eq((0..2 * MAX_WARNINGS).step_by(2)));
         }
     }

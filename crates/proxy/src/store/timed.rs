@@ -189,7 +189,7 @@ impl TimedCache {
     }
 
     /// Returns the bytes reserved for kept (eviction-protected) content, or `None` if `key` itself is kept.
-    pub(super) fn kept_beside(&self, key: &str) -> Option<u64> {
+    pub(super) fn kept_bytes_if_unkept(&self, key: &str) -> Option<u64> {
         (!self.cache.is_kept(key)).then(|| self.cache.kept_bytes())
     }
 

@@ -9,7 +9,7 @@ use straightway_caching::{Stored, variant_key};
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// The first attribute byte of a cache object that holds a [`VariantList`].
-pub(crate) const VARIANTS: u8 = 0xc2;
+pub(crate) const TYPE_VARIANTS: u8 = 0xc2;
 
 /// The `Vary` headers seen for one key, from which the keys of its variants are derived.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,18 +28,18 @@ impl VariantList {
     }
 
     /// Whether some variants are keyed by the request scheme (http or https), through `X-Forwarded-Proto`.
-    pub(crate) fn name_scheme(&self) -> bool {
+    pub(crate) fn varies_by_scheme(&self) -> bool {
         let mut lines = self.sets.iter().flat_map(HeaderMap::values);
         lines.any(|line| line.as_bytes().ends_with(X_FORWARDED_PROTO.as_str().as_bytes()))
     }
 
     /// Whether two requests select the same variant under every `Vary` header in this list.
-    pub(crate) fn are_same(&self, one: &HeaderMap, other: &HeaderMap) -> bool {
+    pub(crate) fn select_same_variant(&self, one: &HeaderMap, other: &HeaderMap) -> bool {
         self.sets.iter().all(|set| variant_key(one, set) == variant_key(other, set))
     }
 
     pub(crate) fn to_bytes(&self) -> Bytes {
-        let mut bytes = vec![VARIANTS];
+        let mut bytes = vec![TYPE_VARIANTS];
         bytes.put_u64_le(self.number);
         for set in &self.sets {
             let lines: Vec<&[u8]> = set.values().map(HeaderValue::as_bytes).collect();
@@ -64,7 +64,7 @@ impl VariantList {
 }
 
 /// Joins several `Vary` lines into one, the form in which a [`VariantList`] stores them.
-pub(crate) fn joined(vary: &HeaderMap) -> HeaderMap {
+pub(crate) fn join_vary_lines(vary: &HeaderMap) -> HeaderMap {
     let lines: Vec<&[u8]> = vary.values().map(HeaderValue::as_bytes).collect();
     let line = HeaderValue::from_bytes(&lines.join(&b", "[..])).ok();
     line.filter(|line| !line.is_empty()).map(|line| (VARY, line)).into_iter().collect()
@@ -72,7 +72,7 @@ pub(crate) fn joined(vary: &HeaderMap) -> HeaderMap {
 
 /// Replaces `Accept-Encoding` in `selecting` with the response's actual coding, so that all requests that get this coding share one variant
 /// key.
-pub(crate) fn name_by_coding(selecting: &mut HeaderMap, head: &Stored) {
+pub(crate) fn use_response_coding(selecting: &mut HeaderMap, head: &Stored) {
     if let Some(Ok(coding)) = head.shared_coding().map(HeaderValue::from_bytes) {
         selecting.insert(ACCEPT_ENCODING, coding);
     }

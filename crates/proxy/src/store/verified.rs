@@ -18,12 +18,12 @@ use super::responses::ResponseStore;
 use super::stored_response::SlicedBody;
 use super::timed::TimedWriter;
 use crate::checksums::RightSums;
-use crate::request::mirrored::{VERIFIED, parsed};
+use crate::request::mirrored::{VERIFIED_HEADER, parse_header};
 
 /// The header that stores a slice's checksum in the slice's own head.
-const CHECKSUM: HeaderName = HeaderName::from_static("straightway-checksum");
-/// The header that stores a slice's checksum if it matched a verified copy. Other slices use [`CHECKSUM`].
-const RIGHT_CHECKSUM: HeaderName = HeaderName::from_static("straightway-right-checksum");
+const CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightway-checksum");
+/// The header that stores a slice's checksum if it matched a verified copy. Other slices use [`CHECKSUM_HEADER`].
+const VERIFIED_CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightway-right-checksum");
 
 /// The kind of object that a checksum covers, which determines the header that stores the checksum.
 #[derive(Debug, Clone, Copy)]
@@ -47,67 +47,77 @@ impl SummedObject {
     ) {
         let len = writer.written();
         let field = match self {
-            Self::Whole => RightSums::format(&(0..len), len, &[sum]).map(|sums| (VERIFIED, sums)),
-            Self::Slice => Some((CHECKSUM, sum.into())),
-            Self::RightSlice => Some((RIGHT_CHECKSUM, sum.into())),
+            Self::Whole => {
+                RightSums::format(&(0..len), len, &[sum]).map(|sums| (VERIFIED_HEADER, sums))
+            }
+            Self::Slice => Some((CHECKSUM_HEADER, sum.into())),
+            Self::RightSlice => Some((VERIFIED_CHECKSUM_HEADER, sum.into())),
         };
-        drop(writer.set_attributes(attributes::of_response(&with(policy, head, field), None)));
+        drop(
+            writer.set_attributes(attributes::encode_response(
+                &rebuild_head(policy, head, field),
+                None,
+            )),
+        );
     }
 }
 
 /// Whether `slice` is verified. That is the case if it was already stored when the whole body passed its digest check, or if its checksum
 /// matched a verified copy.
-pub(crate) fn covers(body: &SlicedBody, slice: &Object) -> bool {
+pub(crate) fn is_slice_verified(body: &SlicedBody, slice: &Object) -> bool {
     Some(slice.meta().stored_ms) <= verified_until(&body.head)
-        || sum_in(slice, &[RIGHT_CHECKSUM]).is_some()
+        || sum_in(slice, &[VERIFIED_CHECKSUM_HEADER]).is_some()
 }
 
 /// Returns the checksum stored with `slice`. `None` if it has none, as with slices from earlier releases.
 pub(crate) fn stored_sum(slice: &Object) -> Option<u32> {
-    sum_in(slice, &[CHECKSUM, RIGHT_CHECKSUM])
+    sum_in(slice, &[CHECKSUM_HEADER, VERIFIED_CHECKSUM_HEADER])
 }
 
 impl ResponseStore {
     /// Records in the stored response headers that all slices of `body` stored up to `newest_ms` have passed the digest check.
     pub(crate) async fn note_verified(&self, policy: &Policy, body: &SlicedBody, newest_ms: u64) {
         let Ok(Some(current)) = self.head_of(body).await else { return };
-        let marked = with(policy, &current.head, Some((VERIFIED, newest_ms.into())));
+        let marked = rebuild_head(policy, &current.head, Some((VERIFIED_HEADER, newest_ms.into())));
         self.renew(&current, &marked).await;
     }
 
     /// The checksum of a slice, if it is stored and verified.
-    pub(crate) async fn right_sum(&self, body: &SlicedBody, index: u64) -> Option<u32> {
+    pub(crate) async fn verified_sum(&self, body: &SlicedBody, index: u64) -> Option<u32> {
         tokio::task::coop::consume_budget().await;
         if !self.has_slice(body, index) {
             return None;
         }
-        stored_sum(&self.pin_slice(body, index).await.filter(|slice| covers(body, slice))?)
+        stored_sum(
+            &self.pin_slice(body, index).await.filter(|slice| is_slice_verified(body, slice))?,
+        )
     }
 
     /// The index and the checksum of each verified slice.
-    pub(crate) async fn right_sums(&self, body: &SlicedBody) -> Vec<(usize, u32)> {
+    pub(crate) async fn verified_sums(&self, body: &SlicedBody) -> Vec<(usize, u32)> {
         let mut sums = Vec::new();
-        for (place, index) in (0..body.count().min(MAX_SLICES)).enumerate() {
-            sums.extend(self.right_sum(body, index).await.map(|sum| (place, sum)));
+        for (place, index) in (0..body.slice_count().min(MAX_SLICES)).enumerate() {
+            sums.extend(self.verified_sum(body, index).await.map(|sum| (place, sum)));
         }
         sums
     }
 
     /// Returns the [`RightSums`] header that tells another member the checksums of `range`. `None` unless the range consists of whole,
     /// verified slices.
-    pub(crate) fn vouch<'a>(
+    pub(crate) fn verified_sums_header<'a>(
         &'a self,
         body: &'a SlicedBody,
         range: Range<u64>,
     ) -> BoxFuture<'a, Option<HeaderValue>> {
         Box::pin(async move {
-            let indices = body.indices(&range);
+            let indices = body.slice_indices(&range);
             let mut sums = Vec::new();
-            if range != (body.bytes(indices.start).start..body.bytes(indices.end).start) {
+            if range != (body.slice_range(indices.start).start..body.slice_range(indices.end).start)
+            {
                 return None;
             }
             for index in indices {
-                sums.push(self.right_sum(body, index).await?);
+                sums.push(self.verified_sum(body, index).await?);
             }
             RightSums::format(&range, body.slices.len, &sums)
         })
@@ -125,14 +135,17 @@ impl ResponseStore {
         let body = body.clone();
         let listing = tokio::task::spawn_blocking(move || {
             let mut found = Vec::new();
-            for index in (0..body.count().min(MAX_SLICES)).filter(|at| store.has_slice(&body, *at))
+            for index in
+                (0..body.slice_count().min(MAX_SLICES)).filter(|at| store.has_slice(&body, *at))
             {
-                let key = body.key(index);
+                let key = body.slice_key(index);
                 let Some((entry, _)) = store.inspect(&key, 0) else {
                     return Err(StoreError::Unreadable(key));
                 };
                 let slice = entry.object;
-                found.extend((!covers(&body, &slice)).then(|| (slice.meta().stored_ms, index)));
+                found.extend(
+                    (!is_slice_verified(&body, &slice)).then(|| (slice.meta().stored_ms, index)),
+                );
             }
             found.sort_unstable();
             Ok(found)
@@ -142,9 +155,9 @@ impl ResponseStore {
 
     /// Removes a body that failed its digest check. If the body is kept (protected from eviction) and was partly verified before, removes
     /// only the unverified slices.
-    pub(crate) async fn remove_wrong(&self, body: &SlicedBody) {
+    pub(crate) async fn remove_corrupt(&self, body: &SlicedBody) {
         if !self.is_kept(&body.head_key)
-            || verified_until(&body.head).is_none() && self.right_sums(body).await.is_empty()
+            || verified_until(&body.head).is_none() && self.verified_sums(body).await.is_empty()
         {
             return self.remove_sliced(body).await;
         }
@@ -155,15 +168,15 @@ impl ResponseStore {
 }
 
 /// Returns a copy of `head` with `field` set and the slice checksum headers removed.
-pub(super) fn with(
+pub(super) fn rebuild_head(
     policy: &Policy,
     head: &Stored,
     field: Option<(HeaderName, HeaderValue)>,
 ) -> Stored {
     let mut fields = head.headers().clone();
     // A checksum holds only for the object that it was made for.
-    fields.remove(CHECKSUM);
-    fields.remove(RIGHT_CHECKSUM);
+    fields.remove(CHECKSUM_HEADER);
+    fields.remove(VERIFIED_CHECKSUM_HEADER);
     if let Some((name, value)) = field {
         fields.insert(name, value);
     }
@@ -176,9 +189,9 @@ fn sum_in(slice: &Object, names: &[HeaderName]) -> Option<u32> {
     else {
         return None;
     };
-    names.iter().find_map(|name| parsed(head.headers(), name))
+    names.iter().find_map(|name| parse_header(head.headers(), name))
 }
 
 fn verified_until(head: &Stored) -> Option<u64> {
-    parsed(head.headers(), &VERIFIED)
+    parse_header(head.headers(), &VERIFIED_HEADER)
 }

@@ -22,13 +22,13 @@ impl ResponseStore {
     /// Delays the eviction of a response and its slices, and returns whether all slices are stored. Does not read the body.
     pub(crate) async fn favor_whole(&self, entry: &StoredResponse) -> bool {
         self.favor(&entry.object.meta().key);
-        let Some(body) = entry.sliced() else { return true };
+        let Some(body) = entry.sliced_body() else { return true };
         // An origin may state any length.
         if body.len > self.capacity() {
             return false;
         }
         let mut is_whole = true;
-        for key in (0..body.count()).map(|index| body.key(index)) {
+        for key in (0..body.slice_count()).map(|index| body.slice_key(index)) {
             self.favor(&key);
             is_whole = is_whole && self.cache.contains_expired(&key).await.unwrap_or(false);
         }
@@ -38,8 +38,8 @@ impl ResponseStore {
     /// Delays the eviction of this member's part of a body that is spread over the cluster: the response headers and the slices in `held`.
     pub(crate) fn favor_slices(&self, body: &SlicedBody, held: &HeldSlices) {
         self.favor(&body.head_key);
-        for index in (0..body.count().min(MAX_SLICES)).filter(|index| held.has(*index)) {
-            self.favor(&body.key(index));
+        for index in (0..body.slice_count().min(MAX_SLICES)).filter(|index| held.has(*index)) {
+            self.favor(&body.slice_key(index));
         }
     }
 

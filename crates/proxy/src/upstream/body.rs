@@ -144,7 +144,7 @@ impl ServerBody {
     /// Returns the connection to the pool.
     fn release(&mut self) {
         if let Some(lease) = self.lease.take() {
-            lease.give_back();
+            lease.release();
         }
     }
 

@@ -16,17 +16,17 @@ use tokio::time::timeout;
 
 use super::body::BodySource;
 use super::bucket_answer::{
-    BucketAnswer, BucketOutage, ERROR_CODE, depends_on_code, fit_for_all_clients,
+    BucketAnswer, BucketOutage, ERROR_CODE, depends_on_code, make_shareable,
 };
 use super::pool::{PooledServer, ServerPool};
 use super::server::{OutgoingRequest, ServerFailure};
-use super::tokens::OWN_AGENT;
+use super::tokens::NODE_USER_AGENT;
 use super::upload::no_body;
 use super::{OriginBody, OriginClient, OriginError, StatusClass, ask_for_first_byte, fields};
 use crate::route::{
-    BucketKey, FolderQuery, OriginAddress, Route, RouteSettings, ServerTrust, path_of_name,
+    BucketKey, FolderQuery, OriginAddress, Route, RouteSettings, ServerTrust, encode_object_name,
 };
-use crate::signing::{RequestSignature, key_of_environment};
+use crate::signing::{RequestSignature, load_key_from_environment};
 
 /// Maximum body size in bytes of a bucket's error response or a token service's response.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
@@ -87,7 +87,7 @@ struct TokenService {
 
 impl OriginClient {
     /// Signs and sends a request to the route's origin number `index`. Fails unless the request reads an object under the route's path.
-    pub(super) async fn ask_for_object(
+    pub(super) async fn request_object(
         &self,
         outgoing: &mut OutgoingRequest,
         server: &Arc<PooledServer>,
@@ -95,15 +95,16 @@ impl OriginClient {
     ) -> Result<Response<BodySource>, ServerFailure> {
         let refused = |why| ServerFailure { error: OriginError::Refused(why), is_final: true };
         let head = &outgoing.head;
-        let only_reads = fields::only_reads(&head.method, &head.headers) && outgoing.is_repeatable;
+        let only_reads =
+            fields::is_read_only(&head.method, &head.headers) && outgoing.is_repeatable;
         let target = head.uri.path_and_query().filter(|_| only_reads);
         let target = target.ok_or_else(|| refused("a bucket is only read".into()))?;
         let target = route.object_at(index, target).map_err(|why| refused(why.into()))?;
-        self.ask_signed(outgoing, target, server, route).await
+        self.send_signed(outgoing, target, server, route).await
     }
 
     /// Signs and sends a bucket request for `target`. This function does not validate `target`, so the route must have built or checked it.
-    pub(super) async fn ask_signed(
+    pub(super) async fn send_signed(
         &self,
         outgoing: &mut OutgoingRequest,
         target: PathAndQuery,
@@ -120,11 +121,11 @@ impl OriginClient {
         if settings.request_headers.set.iter().all(|(name, _)| name != ACCEPT_ENCODING) {
             outgoing.head.headers.remove(ACCEPT_ENCODING);
         }
-        let mut response = ask_with_code(outgoing, server, settings).await?;
+        let mut response = send_and_read_error_code(outgoing, server, settings).await?;
         let region = settings.bucket.as_ref().map_or("", |bucket| &bucket.region);
-        let why = match BucketAnswer::of(response.status(), response.headers(), region) {
+        let why = match BucketAnswer::classify(response.status(), response.headers(), region) {
             BucketAnswer::Object => {
-                fit_for_all_clients(response.status(), response.headers_mut());
+                make_shareable(response.status(), response.headers_mut());
                 return Ok(response);
             }
             BucketAnswer::Refusal => return Ok(response),
@@ -139,7 +140,7 @@ impl OriginClient {
             BucketAnswer::Outage(BucketOutage::Endpoint(why)) => why,
         };
         route.bucket_key.warn(&format!("route {}: {why}", route.name()));
-        Err(ServerFailure::early(OriginError::Bucket(why)))
+        Err(ServerFailure::retryable(OriginError::Bucket(why)))
     }
 
     /// Fetches one page of a bucket listing from the route's first origin. `folder` is the client's request path, from which `query` was
@@ -157,15 +158,15 @@ impl OriginClient {
         };
         let mut request = Request::new(no_body());
         let headers = request.headers_mut();
-        headers.extend([(HOST, route.target("", folder).host), (USER_AGENT, OWN_AGENT)]);
-        fields::change_request(&Method::GET, headers, settings);
+        headers.extend([(HOST, route.target("", folder).host), (USER_AGENT, NODE_USER_AGENT)]);
+        fields::apply_request_headers(&Method::GET, headers, settings);
         let server = self.pool.server(scheme, authority, settings, ServerTrust::Origin);
         let mut outgoing = OutgoingRequest::new(request);
         let began = Instant::now();
-        let response = self.ask_signed(&mut outgoing, query.target, &server, route).await;
+        let response = self.send_signed(&mut outgoing, query.target, &server, route).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
         server.counter.answered(head.status, began.elapsed());
-        if StatusClass::of(head.status) == StatusClass::Outage {
+        if StatusClass::from_status(head.status) == StatusClass::Outage {
             let pause =
                 head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
             return Err(OriginError::BucketBusy {
@@ -182,8 +183,9 @@ impl OriginClient {
             let code = head.headers.get(ERROR_CODE).and_then(|code| code.to_str().ok());
             return Err(unusable(format!("{} {}", head.status.as_u16(), code.unwrap_or("Error"))));
         }
-        let bytes = read(body, &server, MAX_PAGE_BYTES, settings.response_timeout).await?;
-        page(&bytes, &query.prefix, folder.path()).ok_or_else(|| unusable("something else".into()))
+        let bytes = read_body(body, &server, MAX_PAGE_BYTES, settings.response_timeout).await?;
+        parse_page(&bytes, &query.prefix, folder.path())
+            .ok_or_else(|| unusable("something else".into()))
     }
 
     async fn signature(&self, route: &Route) -> Option<RequestSignature> {
@@ -199,9 +201,9 @@ impl OriginClient {
             let load = || {
                 let sts =
                     TokenService { pool: self.pool.clone(), settings: route.settings.clone() };
-                key_of_environment(bucket.region.clone(), sts)
+                load_key_from_environment(bucket.region.clone(), sts)
             };
-            route.bucket_key.current(load).await?
+            route.bucket_key.get_or_load(load).await?
         };
         Some(RequestSignature::new(&bucket.region, key))
     }
@@ -216,13 +218,13 @@ impl TokenService {
         };
         head.uri = url.path_and_query.map(Uri::from).unwrap_or_default();
         head.headers.extend(HeaderValue::from_str(authority.as_str()).map(|host| (HOST, host)));
-        head.headers.insert(USER_AGENT, OWN_AGENT);
+        head.headers.insert(USER_AGENT, NODE_USER_AGENT);
         let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
         let server = self.pool.server(&scheme, &authority, &self.settings, ServerTrust::Named);
         let mut outgoing = OutgoingRequest::new(Request::from_parts(head, body));
-        let response = outgoing.ask(&server, &self.settings).await;
+        let response = outgoing.send_with_retry(&server, &self.settings).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
-        let body = read(body, &server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await?;
+        let body = read_body(body, &server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await?;
         Ok(Response::from_parts(head, body))
     }
 }
@@ -238,12 +240,13 @@ impl HttpSend for TokenService {
 }
 
 /// Sends a signed request. For an error response, moves the S3 error code into a header and drops the body.
-async fn ask_with_code(
+async fn send_and_read_error_code(
     outgoing: &mut OutgoingRequest,
     server: &Arc<PooledServer>,
     settings: &RouteSettings,
 ) -> Result<Response<BodySource>, ServerFailure> {
-    let response = without_body(outgoing.ask(server, settings).await?, server).await?;
+    let response =
+        strip_error_body(outgoing.send_with_retry(server, settings).await?, server).await?;
     if outgoing.head.method != Method::HEAD || !depends_on_code(response.status()) {
         return Ok(response);
     }
@@ -252,13 +255,13 @@ async fn ask_with_code(
     get.head.method = Method::GET;
     get.signature = outgoing.signature.take();
     ask_for_first_byte(&mut get.head.headers);
-    let second = without_body(get.ask(server, settings).await?, server).await?;
+    let second = strip_error_body(get.send_with_retry(server, settings).await?, server).await?;
     Ok(if matches!(second.status().as_u16(), 0..=399 | 416) { response } else { second })
 }
 
 /// Drops the body of an error response and puts its S3 error code in a header. The body must not reach clients, because S3 echoes the key
 /// ID, signature and session token in it.
-async fn without_body(
+async fn strip_error_body(
     response: Response<BodySource>,
     server: &PooledServer,
 ) -> Result<Response<BodySource>, ServerFailure> {
@@ -266,9 +269,9 @@ async fn without_body(
         return Ok(response);
     }
     let (mut head, body) = response.into_parts();
-    let body = match read(body, server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await {
+    let body = match read_body(body, server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await {
         // A refusal of the key would pass for one of the object, and remove that.
-        Err(error) if depends_on_code(head.status) => return Err(ServerFailure::early(error)),
+        Err(error) if depends_on_code(head.status) => return Err(ServerFailure::retryable(error)),
         body => body.unwrap_or_default(),
     };
     let is_word =
@@ -286,7 +289,7 @@ async fn without_body(
     Ok(Response::from_parts(head, BodySource::Empty))
 }
 
-async fn read(
+async fn read_body(
     body: BodySource,
     server: &PooledServer,
     max_bytes: usize,
@@ -299,12 +302,12 @@ async fn read(
 
 /// Parses a page of an S3 listing, replacing `prefix` with `folder` in each key. Returns `None` if the XML is invalid, or if a truncated
 /// listing has no continuation token.
-fn page(xml: &[u8], prefix: &str, folder: &str) -> Option<BucketPage> {
+fn parse_page(xml: &[u8], prefix: &str, folder: &str) -> Option<BucketPage> {
     let listed: ListBucketResult = quick_xml::de::from_reader(xml).ok()?;
     let next = listed.next_continuation_token.filter(|next| !next.is_empty());
     let next = if listed.is_truncated { Some(next?) } else { None };
     let objects = listed.contents.iter().filter_map(|object| {
-        let name = path_of_name(object.key.strip_prefix(prefix)?);
+        let name = encode_object_name(object.key.strip_prefix(prefix)?);
         Some(BucketObject { path: format!("{folder}{name}"), bytes: object.size })
     });
     Some(BucketPage { objects: objects.collect(), next })
@@ -320,7 +323,7 @@ mod tests {
             <Name>b</Name><IsTruncated>true</IsTruncated><NextContinuationToken>n+1</NextContinuationToken>\
             <Contents><Key>p/a &amp; &#xF6;+ </Key><ETag>&quot;1&quot;</ETag><Size>7</Size></Contents>\
             <Contents><Key>other</Key><Size>1</Size></Contents></ListBucketResult>";
-        let read = |xml: &str| page(xml.as_bytes(), "p/", "/m/");
+        let read = |xml: &str| parse_page(xml.as_bytes(), "p/", "/m/");
         let BucketPage { objects, next } = read(xml).expect("a page");
         let objects: Vec<_> = objects.iter().map(|object| (&*object.path, object.bytes)).collect();
         assert_eq!(

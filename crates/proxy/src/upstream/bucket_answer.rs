@@ -11,7 +11,7 @@ pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-amz-error-c
 const REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 const MAX_REGION_BYTES: usize = 64;
 /// The S3 error codes that indicate a problem with the node's credentials, region or clock, rather than with the requested object.
-const OF_THE_KEY: [&str; 10] = [
+const NODE_ERROR_CODES: [&str; 10] = [
     "AuthorizationHeaderMalformed",
     "ExpiredToken",
     "InvalidAccessKeyId",
@@ -24,7 +24,7 @@ const OF_THE_KEY: [&str; 10] = [
     "TokenRefreshRequired",
 ];
 /// Request headers that object stores list in `Vary` but that the node never forwards from clients, so they cannot affect the response.
-const SAME_FOR_ALL: [&str; 4] = [
+const IGNORED_VARY_HEADERS: [&str; 4] = [
     "accept-encoding",
     "access-control-request-headers",
     "access-control-request-method",
@@ -56,7 +56,7 @@ pub(super) enum BucketOutage {
 impl BucketAnswer {
     /// Classifies a bucket's response. For an error, `fields` must have the S3 error code in [`ERROR_CODE`]. `own_region` is the region
     /// that the request was signed for.
-    pub(super) fn of(status: StatusCode, fields: &HeaderMap, own_region: &str) -> Self {
+    pub(super) fn classify(status: StatusCode, fields: &HeaderMap, own_region: &str) -> Self {
         let text = |name: HeaderName| fields.get(name).and_then(|value| value.to_str().ok());
         let number = status.as_u16();
         let code = text(ERROR_CODE);
@@ -73,9 +73,9 @@ impl BucketAnswer {
                 "the bucket answers {number} because it is {place}; correct origin and s3_region"
             )));
         }
-        match StatusClass::of(status) {
+        match StatusClass::from_status(status) {
             StatusClass::Found => Self::Object,
-            _ if number == 401 || code.is_some_and(|code| OF_THE_KEY.contains(&code)) => {
+            _ if number == 401 || code.is_some_and(|code| NODE_ERROR_CODES.contains(&code)) => {
                 Self::Outage(BucketOutage::Key(format!(
                     "the bucket refuses the node's signature with {}; check the key, s3_region and the clock",
                     code.unwrap_or("401")
@@ -98,12 +98,15 @@ pub(super) fn depends_on_code(status: StatusCode) -> bool {
 }
 
 /// Removes the response headers that apply only between the bucket and the node, so that the object can be cached for all clients.
-pub(super) fn fit_for_all_clients(status: StatusCode, fields: &mut HeaderMap) {
-    if listed(fields, &VARY).iter().all(|name| SAME_FOR_ALL.contains(&name.as_str())) {
+pub(super) fn make_shareable(status: StatusCode, fields: &mut HeaderMap) {
+    if sorted_header_values(fields, &VARY)
+        .iter()
+        .all(|name| IGNORED_VARY_HEADERS.contains(&name.as_str()))
+    {
         fields.remove(VARY);
     }
     // Google Cloud Storage says so of each object that is not public and states no lifetime. The one user is the node.
-    if listed(fields, &CACHE_CONTROL) == ["max-age=0", "private"] {
+    if sorted_header_values(fields, &CACHE_CONTROL) == ["max-age=0", "private"] {
         fields.remove(CACHE_CONTROL);
         fields.remove(EXPIRES);
     }
@@ -114,7 +117,7 @@ pub(super) fn fit_for_all_clients(status: StatusCode, fields: &mut HeaderMap) {
 }
 
 /// Returns the comma-separated values of the header `name`, sorted and in lower case.
-fn listed(fields: &HeaderMap, name: &HeaderName) -> Vec<String> {
+fn sorted_header_values(fields: &HeaderMap, name: &HeaderName) -> Vec<String> {
     let all = fields.get_all(name).iter().flat_map(|line| members(line.as_bytes()));
     let mut all: Vec<_> = all.map(|name| String::from_utf8_lossy(name).to_lowercase()).collect();
     all.sort_unstable();

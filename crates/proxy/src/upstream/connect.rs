@@ -18,17 +18,17 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::connection::{RequestSender, speak};
+use super::connection::{RequestSender, start_http1};
 use super::error::OriginError;
-use super::member_pin::{MemberPin, PIN_LIFETIME, pinned};
+use super::member_pin::{MemberPin, PIN_LIFETIME, pinned_tls_config};
 use super::tunnel;
 use crate::route::{OutgoingProxy, RouteSettings, ServerTrust, is_public};
 
 /// Timeout for the DNS lookup that checks whether a host is public when an outgoing proxy is used. It is short, because DNS may be
 /// unavailable behind a proxy.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const DNS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before the next address is tried in parallel with the current one (RFC 8305 §5).
-const HEAD_START: Duration = Duration::from_millis(250);
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The address of a server, and the protocol to use.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ impl ServerAddress {
 
     /// Rewrites a plain HTTP request for the outgoing proxy: makes the target an absolute URL (RFC 9112
     /// 3.2.2) and adds the proxy's credentials. Does nothing with TLS or without a proxy.
-    pub(super) fn address_to_proxy(&self, head: &mut request::Parts) -> Result<(), OriginError> {
+    pub(super) fn rewrite_for_proxy(&self, head: &mut request::Parts) -> Result<(), OriginError> {
         let Some(proxy) = self.forwarding_proxy() else { return Ok(()) };
         let target = head.uri.path_and_query().map(http::uri::PathAndQuery::as_str);
         let target = target.filter(|target| target.starts_with('/')).unwrap_or_default();
@@ -101,28 +101,30 @@ impl ServerAddress {
     pub(super) async fn open(&self) -> Result<RequestSender, OriginError> {
         let mut stream = self.dial().await?;
         let Some(tls) = &self.tls else {
-            return speak(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable);
+            return start_http1(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable);
         };
         if let Some(proxy) = &self.proxy {
             let server = format!("{}:{}", self.authority.host(), self.port);
             tunnel::open(&mut stream, proxy, &server).await?;
         }
         let stream = match &self.pin {
-            Some(pin) => Box::pin(self.encrypt_to_member(stream, pin, tls)).await?,
-            None => self.encrypt(stream, tls.clone()).await.map_err(OriginError::unreachable)?,
+            Some(pin) => Box::pin(self.tls_handshake_with_member(stream, pin, tls)).await?,
+            None => {
+                self.tls_handshake(stream, tls.clone()).await.map_err(OriginError::unreachable)?
+            }
         };
-        speak(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable)
+        start_http1(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable)
     }
 
     async fn dial(&self) -> Result<TcpStream, OriginError> {
         let addresses = self.resolve().await?.into_iter();
-        let stream = first_to_answer(addresses).await.map_err(|error| self.failed(error))?;
+        let stream = connect_to_any(addresses).await.map_err(|error| self.connect_error(error))?;
         // Without this a small request waits for the server's delayed acknowledgement.
         stream.set_nodelay(true).map_err(OriginError::unreachable)?;
         Ok(stream)
     }
 
-    async fn encrypt(
+    async fn tls_handshake(
         &self,
         stream: TcpStream,
         tls: Arc<ClientConfig>,
@@ -133,29 +135,30 @@ impl ServerAddress {
 
     /// Performs the TLS handshake with a cluster member. Tries the pinned certificate, then a freshly requested certificate, and finally
     /// the CAs in `tls`. The CAs cover members that run an older release or sit behind a TLS proxy.
-    async fn encrypt_to_member(
+    async fn tls_handshake_with_member(
         &self,
         stream: TcpStream,
         pin: &MemberPin,
         tls: &Arc<ClientConfig>,
     ) -> Result<TlsStream<TcpStream>, OriginError> {
         let trusting = |certificate: Option<Bytes>| {
-            certificate.map_or_else(|| tls.clone(), |certificate| pinned(tls, certificate))
+            certificate
+                .map_or_else(|| tls.clone(), |certificate| pinned_tls_config(tls, certificate))
         };
         // tokio-rustls reports the errors of TLS itself as this kind.
         let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
         let known = pin.certificate(PIN_LIFETIME).await;
-        let mut result = self.encrypt(stream, trusting(known.clone())).await;
+        let mut result = self.tls_handshake(stream, trusting(known.clone())).await;
         if result.as_ref().is_err_and(is_refused) {
             let renewed = pin.certificate(Duration::ZERO).await;
             if renewed != known {
                 let stream = self.dial().await?;
-                result = self.encrypt(stream, trusting(renewed)).await;
+                result = self.tls_handshake(stream, trusting(renewed)).await;
             }
         }
         if known.is_some() && result.as_ref().is_err_and(is_refused) {
             let stream = self.dial().await?;
-            result = self.encrypt(stream, tls.clone()).await;
+            result = self.tls_handshake(stream, tls.clone()).await;
         }
         result.map_err(OriginError::unreachable)
     }
@@ -168,7 +171,7 @@ impl ServerAddress {
                 return Err(forbidden());
             }
             let found = lookup_host((proxy.host.as_str(), proxy.port)).await;
-            return Ok(found.map_err(|error| self.failed(error))?.collect());
+            return Ok(found.map_err(|error| self.connect_error(error))?.collect());
         }
         let found = lookup_host((self.host.as_str(), self.port)).await;
         let mut found: Vec<_> = found.map_err(OriginError::unreachable)?.collect();
@@ -188,11 +191,11 @@ impl ServerAddress {
             return false;
         }
         let found = lookup_host((self.host.as_str(), self.port));
-        let found = tokio::time::timeout(CHECK_TIMEOUT, found).await;
+        let found = tokio::time::timeout(DNS_CHECK_TIMEOUT, found).await;
         found.into_iter().flatten().flatten().all(|address| is_public(address.ip()))
     }
 
-    fn failed(&self, error: io::Error) -> OriginError {
+    fn connect_error(&self, error: io::Error) -> OriginError {
         match &self.proxy {
             Some(proxy) => {
                 OriginError::unreachable(format!("the outgoing proxy {proxy:?}: {error}"))
@@ -224,7 +227,7 @@ impl fmt::Display for ServerAddress {
 
 /// Connects to the first address that answers. Each one gets a head start before the next one is tried as well, so that a host with
 /// one dead address is reached quickly.
-async fn first_to_answer(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+async fn connect_to_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut waiting = addresses.map(TcpStream::connect).peekable();
     let mut trying = FuturesUnordered::new();
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
@@ -237,7 +240,7 @@ async fn first_to_answer(addresses: impl Iterator<Item = SocketAddr>) -> io::Res
         let answer = if waiting.peek().is_none() {
             trying.next().await
         } else {
-            tokio::time::timeout(HEAD_START, trying.next()).await.unwrap_or_default()
+            tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, trying.next()).await.unwrap_or_default()
         };
         match answer {
             Some(Ok(stream)) => return Ok(stream),

@@ -80,7 +80,7 @@ impl DerefMut for RequestSender {
 
 impl RequestSender {
     /// Shuts down the socket's write half, so that the server closes the connection after the current response.
-    pub(super) fn end(&self) {
+    pub(super) fn shutdown_write(&self) {
         self.ending.wanted.store(true, Ordering::Release);
         self.ending.reader.wake();
     }
@@ -128,7 +128,7 @@ struct Socket {
 
 impl Socket {
     /// Saves a write error instead of returning it, so that hyper can still read the response.
-    fn hold_back<R>(
+    fn defer_write_error<R>(
         &mut self,
         result: Poll<io::Result<R>>,
         cx: &Context<'_>,
@@ -172,12 +172,12 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.io).poll_write(cx, bytes);
-        self.hold_back(result, cx)
+        self.defer_write_error(result, cx)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let result = Pin::new(&mut self.io).poll_flush(cx);
-        let result = self.hold_back(result, cx);
+        let result = self.defer_write_error(result, cx);
         self.is_flushed = result.is_ready();
         result
     }
@@ -196,13 +196,13 @@ impl AsyncWrite for Socket {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.io).poll_write_vectored(cx, slices);
-        self.hold_back(result, cx)
+        self.defer_write_error(result, cx)
     }
 }
 
 /// Starts an HTTP/1 client on `io`. The connection runs in a task on the current event loop until the returned sender is dropped or the
 /// server closes it.
-pub(super) fn speak(
+pub(super) fn start_http1(
     io: Box<dyn TransportStream>,
     opened: Instant,
 ) -> Result<RequestSender, ErrorCause> {

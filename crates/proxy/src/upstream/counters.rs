@@ -14,7 +14,7 @@ use crate::upstream::status::StatusClass;
 /// Maximum number of origins with separate counters on each network thread. Any further origins share one counter.
 const MAX_ORIGINS: usize = 32;
 /// The name of the counter that is shared by all origins beyond [`MAX_ORIGINS`].
-const OTHERS: &str = "other";
+const OVERFLOW_COUNTER_NAME: &str = "other";
 
 /// Upper bounds of the buckets for the time until an origin's response begins, in microseconds. One more bucket counts slower responses.
 pub const ORIGIN_BOUNDS_US: [u64; 14] = [
@@ -48,7 +48,7 @@ pub struct OriginCounter {
 
 impl OriginCounters {
     /// Creates empty counters for another network thread. The record of each origin's recent failures is shared with `self`.
-    pub(super) fn another(&self) -> Self {
+    pub(super) fn for_another_thread(&self) -> Self {
         Self {
             known: Mutex::default(),
             streaks: self.streaks.clone(),
@@ -56,35 +56,35 @@ impl OriginCounters {
         }
     }
 
-    pub(super) fn of_members() -> Self {
+    pub(super) fn for_members() -> Self {
         Self { is_of_members: true, ..Self::default() }
     }
 
     /// Returns the counter for `origin` (`scheme://host:port`), creating it if needed. This takes a lock, so callers should reuse the
     /// result.
     pub fn of(&self, origin: &str) -> Arc<OriginCounter> {
-        self.among(MAX_ORIGINS, origin)
+        self.get_or_create(MAX_ORIGINS, origin)
     }
 
     /// Returns the counter for a server reached through a link or redirect. Such servers may use only half of the [`MAX_ORIGINS`] counters,
     /// so that the rest remain for configured origins.
-    pub(super) fn of_other(&self, server: &str) -> Arc<OriginCounter> {
-        let counter = self.among(MAX_ORIGINS / 2, server);
+    pub(super) fn for_other_server(&self, server: &str) -> Arc<OriginCounter> {
+        let counter = self.get_or_create(MAX_ORIGINS / 2, server);
         counter.is_linked.store(true, Ordering::Relaxed);
         counter
     }
 
-    fn among(&self, max_origins: usize, origin: &str) -> Arc<OriginCounter> {
+    fn get_or_create(&self, max_origins: usize, origin: &str) -> Arc<OriginCounter> {
         let mut known = self.known.lock();
         let find = |origin: &str| known.iter().find(|counter| counter.origin == origin).cloned();
         if let Some(counter) = find(origin) {
             return counter;
         }
         let is_full = known.len() >= max_origins;
-        if let Some(counter) = find(OTHERS).filter(|_| is_full) {
+        if let Some(counter) = find(OVERFLOW_COUNTER_NAME).filter(|_| is_full) {
             return counter;
         }
-        let origin = if is_full { OTHERS } else { origin };
+        let origin = if is_full { OVERFLOW_COUNTER_NAME } else { origin };
         let new = || Arc::new(FailureStreak::new((!self.is_of_members).then(|| origin.to_owned())));
         let streak = (!is_full)
             .then(|| self.streaks.lock().entry(origin.to_owned()).or_insert_with(new).clone());
@@ -120,20 +120,22 @@ impl OriginCounter {
         bump(&self.latency[bucket], 1);
         bump(&self.latency_sum_ns, ns);
         if status.is_server_error() {
-            self.answered_badly(status);
+            self.record_bad_status(status);
         } else if let Some(streak) = &self.streak {
-            match StatusClass::of(status) {
-                StatusClass::Outage => streak.failed(OriginFault::Status, FailureStage::Throttled),
-                _ => streak.answered(),
+            match StatusClass::from_status(status) {
+                StatusClass::Outage => {
+                    streak.record_failure(OriginFault::Status, FailureStage::Throttled)
+                }
+                _ => streak.record_response(),
             }
         }
     }
 
-    fn answered_badly(&self, status: StatusCode) {
+    fn record_bad_status(&self, status: StatusCode) {
         // Any client can cause these two with a healthy origin.
         if matches!(status, StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED) {
             bump(&self.faults[OriginFault::Status as usize], 1);
-            self.streak.iter().for_each(|streak| streak.answered());
+            self.streak.iter().for_each(|streak| streak.record_response());
         } else {
             self.count_fault(OriginFault::Status, FailureStage::Head);
         }
@@ -142,15 +144,15 @@ impl OriginCounter {
     fn count_fault(&self, fault: OriginFault, stage: FailureStage) {
         bump(&self.faults[fault as usize], 1);
         if let Some(streak) = &self.streak {
-            streak.failed(fault, stage);
+            streak.record_failure(fault, stage);
         }
     }
 
     /// Logs a connection error as the start of an outage. Returns `false` if this counter does not log outages, in which case the caller
     /// should log the error.
-    pub(super) fn announce_unreachable(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+    pub(super) fn log_unreachable(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         let streak = self.streak.as_ref().filter(|streak| streak.is_logged());
-        streak.inspect(|streak| streak.announce("cannot be reached", Some(error))).is_some()
+        streak.inspect(|streak| streak.log_outage("cannot be reached", Some(error))).is_some()
     }
 
     /// Counts a request that got no response.
@@ -278,6 +280,6 @@ mod tests {
         assert_eq!(totals.len(), MAX_ORIGINS + 1);
         let requests =
             |origin: &str| totals.iter().find(|t| t.origin == origin).map(|t| t.requests);
-        assert_eq!((requests("0"), requests(OTHERS)), (Some(2), Some(3)));
+        assert_eq!((requests("0"), requests(OVERFLOW_COUNTER_NAME)), (Some(2), Some(3)));
     }
 }

@@ -98,7 +98,7 @@ impl OriginError {
     }
 
     /// Whether the error is permanent, so that a retry would fail in the same way.
-    pub(crate) fn is_final(&self) -> bool {
+    pub(crate) fn is_permanent(&self) -> bool {
         matches!(
             self,
             Self::Offline

@@ -6,9 +6,9 @@ use parking_lot::Mutex;
 
 /// The number of consecutive bad responses after which an origin counts as failing. A single request with no response at all has the same
 /// effect.
-const BAD_RESPONSES: u64 = 3;
+const BAD_RESPONSE_THRESHOLD: u64 = 3;
 /// Maximum number of outages logged per origin in each [`LOG_PERIOD`], so that a flapping origin cannot flood the log.
-const MAX_LOGGED: u32 = 5;
+const MAX_LOGGED_OUTAGES: u32 = 5;
 /// The rate-limiting period for log messages about outages.
 const LOG_PERIOD: Duration = Duration::from_mins(1);
 
@@ -80,10 +80,10 @@ struct Failures {
 impl Failures {
     /// Returns true if the outage should be logged now, and marks it as logged. False if it was already logged or the log rate limit is
     /// reached.
-    fn is_news(&mut self, now: Instant) -> bool {
+    fn try_mark_logged(&mut self, now: Instant) -> bool {
         let period = self.period.filter(|(start, _)| now.duration_since(*start) < LOG_PERIOD);
         let (start, count) = period.unwrap_or((now, 0));
-        let is_news = self.logged.is_none() && count < MAX_LOGGED;
+        let is_news = self.logged.is_none() && count < MAX_LOGGED_OUTAGES;
         if is_news {
             self.logged = Some(now);
             self.period = Some((start, count + 1));
@@ -118,9 +118,9 @@ impl FailureStreak {
     }
 
     /// Logs the start of an outage, unless it was already logged or the log rate limit is reached.
-    pub(super) fn announce(&self, what: &str, error: Option<&(dyn std::error::Error + 'static)>) {
+    pub(super) fn log_outage(&self, what: &str, error: Option<&(dyn std::error::Error + 'static)>) {
         let Some(origin) = self.name.as_deref() else { return };
-        if self.failures.lock().is_news(Instant::now()) {
+        if self.failures.lock().try_mark_logged(Instant::now()) {
             self.has_failures.store(true, Ordering::Relaxed);
             tracing::warn!(
                 origin,
@@ -132,7 +132,7 @@ impl FailureStreak {
 
     /// Records that the headers of a good response have arrived.
     #[inline]
-    pub(super) fn answered(&self) {
+    pub(super) fn record_response(&self) {
         if self.has_failures.load(Ordering::Relaxed) {
             self.recover();
         }
@@ -154,15 +154,16 @@ impl FailureStreak {
         }
     }
 
-    pub(super) fn failed(&self, fault: OriginFault, stage: FailureStage) {
+    pub(super) fn record_failure(&self, fault: OriginFault, stage: FailureStage) {
         let mut failures = self.failures.lock();
         failures.count += 1;
         failures.last = Some((fault, stage, Instant::now()));
         self.has_failures.store(true, Ordering::Relaxed);
-        let is_throttling = stage == FailureStage::Throttled && failures.count >= BAD_RESPONSES;
+        let is_throttling =
+            stage == FailureStage::Throttled && failures.count >= BAD_RESPONSE_THRESHOLD;
         drop(failures);
         if is_throttling {
-            self.announce("answers with 429 or 408", None);
+            self.log_outage("answers with 429 or 408", None);
         } else if self.outage().is_some() {
             let what = match fault {
                 OriginFault::Unreachable => "cannot be reached",
@@ -170,7 +171,7 @@ impl FailureStreak {
                 OriginFault::Broken => "sends broken responses",
                 OriginFault::Status => "answers with 5xx",
             };
-            self.announce(what, None);
+            self.log_outage(what, None);
         }
     }
 
@@ -181,7 +182,7 @@ impl FailureStreak {
         let requests = failures.count;
         let age = at.elapsed();
         let outage = Outage { fault, requests, age, stops_route: false, is_mirrored: false };
-        (stage == FailureStage::Silent || requests >= BAD_RESPONSES).then_some(outage)
+        (stage == FailureStage::Silent || requests >= BAD_RESPONSE_THRESHOLD).then_some(outage)
     }
 }
 
@@ -194,9 +195,9 @@ mod tests {
         let mut failures = Failures::default();
         let start = Instant::now();
         for now in [start, start + LOG_PERIOD] {
-            for outage in 0..2 * MAX_LOGGED {
-                assert_eq!(failures.is_news(now), outage < MAX_LOGGED);
-                assert!(!failures.is_news(now));
+            for outage in 0..2 * MAX_LOGGED_OUTAGES {
+                assert_eq!(failures.try_mark_logged(now), outage < MAX_LOGGED_OUTAGES);
+                assert!(!failures.try_mark_logged(now));
                 failures.logged = None;
             }
         }
@@ -221,10 +222,10 @@ mod tests {
             let streak = FailureStreak::default();
             for event in events.chars() {
                 match event {
-                    '5' => streak.failed(OriginFault::Status, FailureStage::Head),
-                    'b' => streak.failed(OriginFault::Broken, FailureStage::Body),
-                    'u' => streak.failed(OriginFault::Unreachable, FailureStage::Silent),
-                    _ => streak.answered(),
+                    '5' => streak.record_failure(OriginFault::Status, FailureStage::Head),
+                    'b' => streak.record_failure(OriginFault::Broken, FailureStage::Body),
+                    'u' => streak.record_failure(OriginFault::Unreachable, FailureStage::Silent),
+                    _ => streak.record_response(),
                 }
             }
             assert_eq!(streak.outage().map(|outage| outage.requests), requests, "{events}");

@@ -16,9 +16,9 @@ const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host")
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// The header name prefixes used by object stores.
-const OF_OBJECT_STORES: [&str; 4] = ["x-amz-", "x-goog-", "x-ms-", "x-oss-"];
+const OBJECT_STORE_PREFIXES: [&str; 4] = ["x-amz-", "x-goog-", "x-ms-", "x-oss-"];
 /// Headers that override a request's method or URL. They are stripped, because a client could use them to poison the cache.
-const OVERRIDES: [&str; 5] = [
+const OVERRIDE_HEADERS: [&str; 5] = [
     "x-http-method-override",
     "x-http-method",
     "x-method-override",
@@ -38,7 +38,7 @@ pub(crate) struct ForwardedFor {
 }
 
 /// Generates this node's `Via` entry. It includes a random ID, so that the node can detect forwarding loops.
-pub(super) fn own_via() -> HeaderValue {
+pub(super) fn generate_via() -> HeaderValue {
     let number = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
     HeaderValue::try_from(format!("1.1 straightway-{number:016x}"))
         .unwrap_or_else(|_| HeaderValue::from_static("1.1 straightway"))
@@ -47,15 +47,15 @@ pub(super) fn own_via() -> HeaderValue {
 /// Removes client headers that the origin must not trust: forwarding information, and method or URL overrides. Names containing `_` are
 /// removed too, because some servers treat `_` as `-`. If `is_signed`, object store headers such as `x-amz-meta-git_sha` stay, because the
 /// signature covers them.
-pub(crate) fn remove_unreliable(headers: &mut HeaderMap, is_signed: bool) {
+pub(crate) fn remove_untrusted(headers: &mut HeaderMap, is_signed: bool) {
     // hyper sends the body without waiting for the origin's consent, and `Proxy-Authorization` is for this node.
     let is_unreliable = |name: &&HeaderName| {
         let name = name.as_str();
         name.starts_with("x-forwarded")
             || matches!(name, "forwarded" | "expect" | "proxy-authorization")
             || name.bytes().any(|byte| byte == b'_')
-                && !(is_signed && OF_OBJECT_STORES.iter().any(|start| name.starts_with(start)))
-            || OVERRIDES.contains(&name)
+                && !(is_signed && OBJECT_STORE_PREFIXES.iter().any(|start| name.starts_with(start)))
+            || OVERRIDE_HEADERS.contains(&name)
     };
     let unreliable: Vec<HeaderName> = headers.keys().filter(is_unreliable).cloned().collect();
     for name in unreliable {
@@ -91,18 +91,22 @@ pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<
 
 /// Applies the route's `request_headers`. Also adds the route's credentials to a read-only request without `Authorization`, except for
 /// mirrors, which add credentials themselves.
-pub(super) fn change_request(method: &Method, headers: &mut HeaderMap, settings: &RouteSettings) {
+pub(super) fn apply_request_headers(
+    method: &Method,
+    headers: &mut HeaderMap,
+    settings: &RouteSettings,
+) {
     settings.request_headers.apply(headers);
     if let Some(credentials) = &settings.credentials
         && settings.mirror.is_none()
-        && only_reads(method, headers)
+        && is_read_only(method, headers)
     {
         headers.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
     }
 }
 
 /// Whether a request is a `GET` or `HEAD` without an `Upgrade` header.
-pub(crate) fn only_reads(method: &Method, headers: &HeaderMap) -> bool {
+pub(crate) fn is_read_only(method: &Method, headers: &HeaderMap) -> bool {
     matches!(*method, Method::GET | Method::HEAD) && !headers.contains_key(UPGRADE)
 }
 
@@ -117,7 +121,11 @@ pub(crate) fn remove_directives(headers: &mut HeaderMap) {
 }
 
 /// Applies the route's `response_headers`. Headers that set a cache lifetime are skipped for error responses, which may be temporary.
-pub(crate) fn change_response(status: StatusCode, headers: &mut HeaderMap, changes: &FieldChanges) {
+pub(crate) fn apply_response_headers(
+    status: StatusCode,
+    headers: &mut HeaderMap,
+    changes: &FieldChanges,
+) {
     if status.as_u16() < 400 || changes.set.is_empty() {
         return changes.apply(headers);
     }
@@ -132,8 +140,8 @@ pub(crate) fn change_response(status: StatusCode, headers: &mut HeaderMap, chang
     FieldChanges { remove: changes.remove.clone(), set }.apply(headers);
 }
 
-/// Adds the `Forwarded` and `X-Forwarded-*` headers. Call this after [`remove_unreliable`].
-pub(crate) fn forward(headers: &mut HeaderMap, from: &ForwardedFor) {
+/// Adds the `Forwarded` and `X-Forwarded-*` headers. Call this after [`remove_untrusted`].
+pub(crate) fn add_forwarded(headers: &mut HeaderMap, from: &ForwardedFor) {
     // The other fields are slices of `Forwarded`, so that all of them take one allocation.
     let mut all = String::with_capacity(128);
     let mut push = |before: &str, value: &str, after: &str| {
@@ -142,7 +150,7 @@ pub(crate) fn forward(headers: &mut HeaderMap, from: &ForwardedFor) {
         start..start + value.len()
     };
     let peer = from.peer.map(|peer| match peer.to_canonical() {
-        IpAddr::V4(peer) => push("for=", &dotted(peer), ";"),
+        IpAddr::V4(peer) => push("for=", &format_ipv4(peer), ";"),
         IpAddr::V6(peer) => push("for=\"[", &peer.to_string(), "]\";"),
     });
     // Quotes and the like would end the value early.
@@ -167,7 +175,7 @@ pub(crate) fn forward(headers: &mut HeaderMap, from: &ForwardedFor) {
 }
 
 /// Formats an address as `to_string` does, in a fifth of the time.
-fn dotted(address: Ipv4Addr) -> String {
+fn format_ipv4(address: Ipv4Addr) -> String {
     let mut text = String::with_capacity(16);
     for octet in address.octets() {
         for power in [100, 10, 1].into_iter().filter(|power| octet.max(1) >= *power) {
@@ -187,7 +195,7 @@ mod tests {
     fn an_address_is_written_as_by_the_standard_library() {
         for octet in 0..=255 {
             let address = Ipv4Addr::new(octet, 0, 255 - octet, octet);
-            assert_eq!(dotted(address), address.to_string());
+            assert_eq!(format_ipv4(address), address.to_string());
         }
     }
 
@@ -213,9 +221,9 @@ mod tests {
     ) -> Option<HeaderMap> {
         let mut headers = fields(lines);
         let via = HeaderValue::from_static("1.1 straightway-5");
-        remove_unreliable(&mut headers, false);
+        remove_untrusted(&mut headers, false);
         if let Some(from) = from {
-            forward(&mut headers, from);
+            add_forwarded(&mut headers, from);
         }
         add_via(&mut headers, &via).ok()?;
         changes.apply(&mut headers);
@@ -328,13 +336,13 @@ mod tests {
                 set: vec![(CACHE_CONTROL, HeaderValue::from_static(set))],
             };
             let mut headers = fields("cache-control: max-age=5");
-            change_response(StatusCode::from_u16(status).unwrap(), &mut headers, &changes);
+            apply_response_headers(StatusCode::from_u16(status).unwrap(), &mut headers, &changes);
             assert_eq!(headers[CACHE_CONTROL] == set, is_applied, "{set}, {status}");
         }
     }
 
     #[test]
     fn nodes_have_different_names() {
-        assert_ne!(own_via(), own_via());
+        assert_ne!(generate_via(), generate_via());
     }
 }

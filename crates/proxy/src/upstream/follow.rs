@@ -22,7 +22,7 @@ const MAX_DRAINED_BYTES: usize = 16 * 1024;
 /// Timeout for reading and discarding a body in order to reuse the connection.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// The only request headers that are forwarded when a redirect leads to another server.
-const SENT_ELSEWHERE: [&str; 11] = [
+const CROSS_SERVER_HEADERS: [&str; 11] = [
     "accept",
     "accept-encoding",
     "accept-language",
@@ -116,7 +116,7 @@ impl std::fmt::Debug for RedirectTarget {
 
 impl RedirectTarget {
     /// Wraps a `response` fetched directly from this target, as if it had been reached through the original redirects.
-    pub(super) fn followed(&self, response: Response<OriginBody>) -> FollowedResponse {
+    pub(super) fn wrap_response(&self, response: Response<OriginBody>) -> FollowedResponse {
         let url = without_query(&self.url);
         let redirects = self.redirects.clone();
         let later_redirects = self.later_redirects.clone();
@@ -127,18 +127,18 @@ impl RedirectTarget {
 
 impl FollowedResponse {
     /// Returns the headers of each response from the first server, including redirects.
-    pub(crate) fn own_fields(&self) -> impl Iterator<Item = &HeaderMap> {
+    pub(crate) fn first_server_headers(&self) -> impl Iterator<Item = &HeaderMap> {
         self.redirects.iter().chain((!self.has_left).then(|| self.response.headers()))
     }
 
     /// Returns the headers of each response received after leaving the first server.
-    pub(crate) fn other_fields(&self) -> impl Iterator<Item = &HeaderMap> {
+    pub(crate) fn other_server_headers(&self) -> impl Iterator<Item = &HeaderMap> {
         self.later_redirects.iter().chain(self.has_left.then(|| self.response.headers()))
     }
 }
 
 /// Copies the header values into new allocations, so that they do not keep the connection's whole read buffer alive.
-fn detached(mut fields: HeaderMap) -> HeaderMap {
+fn deep_copy_headers(mut fields: HeaderMap) -> HeaderMap {
     for value in fields.values_mut() {
         if let Ok(mut copy) = HeaderValue::from_bytes(value.as_bytes()) {
             copy.set_sensitive(value.is_sensitive());
@@ -161,10 +161,10 @@ impl OriginClient {
     ) -> Result<Response<OriginBody>, OriginError> {
         let settings = &route.settings;
         let (Some(reach), Some(scheme), Some(authority), Some(target)) =
-            (settings.reach(url), url.scheme(), url.authority(), url.path_and_query())
+            (settings.trust_for(url), url.scheme(), url.authority(), url.path_and_query())
         else {
             let error = OriginError::forbidden(url);
-            self.pool.note_forbidden(&error);
+            self.pool.warn_forbidden(&error);
             return Err(error);
         };
         if settings.offline {
@@ -175,7 +175,7 @@ impl OriginClient {
         let mut object = None;
         if is_for_origin && reach == ServerTrust::Origin {
             host = sent_host(settings, &headers).cloned();
-            fields::change_request(&method, &mut headers, settings);
+            fields::apply_request_headers(&method, &mut headers, settings);
             object = route.object_of_url(url);
         }
         if let Some(host) = host.or_else(|| HeaderValue::from_str(authority.as_str()).ok()) {
@@ -185,13 +185,13 @@ impl OriginClient {
         *request.method_mut() = method;
         *request.uri_mut() = target.clone().into();
         *request.headers_mut() = headers;
-        let authority = as_in_settings(settings, url).unwrap_or(authority);
+        let authority = configured_authority(settings, url).unwrap_or(authority);
         let server = self.pool.server(scheme, authority, settings, reach);
         let began = Instant::now();
         let mut outgoing = OutgoingRequest::new(request);
         let answer = match object {
-            Some(object) => Box::pin(self.ask_signed(&mut outgoing, object, &server, route)).await,
-            None => outgoing.ask(&server, settings).await,
+            Some(object) => Box::pin(self.send_signed(&mut outgoing, object, &server, route)).await,
+            None => outgoing.send_with_retry(&server, settings).await,
         };
         match answer {
             Ok(mut response) => {
@@ -204,7 +204,7 @@ impl OriginClient {
                     server.counter.failed(fault);
                 }
                 if matches!(failure.error, OriginError::Forbidden(_)) {
-                    self.pool.note_forbidden(&failure.error);
+                    self.pool.warn_forbidden(&failure.error);
                 }
                 Err(failure.error)
             }
@@ -230,9 +230,9 @@ impl OriginClient {
         let mut has_left = false;
         let from_backup = response.extensions().get::<FromBackup>().copied();
         for followed in 0.. {
-            let Some(mut next) = redirect(&url, &response)? else {
+            let Some(mut next) = redirect_target(&url, &response)? else {
                 if has_left && method == Method::HEAD {
-                    response = as_head(response).await;
+                    response = into_head_response(response).await;
                 }
                 if redirects.is_empty() {
                     let target = None;
@@ -251,12 +251,12 @@ impl OriginClient {
                 let has_body = method == Method::GET && response.status().is_success();
                 let target = RedirectTarget {
                     url,
-                    fields: detached(headers),
+                    fields: deep_copy_headers(headers),
                     has_left,
                     redirects,
                     later_redirects,
                 };
-                let followed = target.followed(response);
+                let followed = target.wrap_response(response);
                 return Ok(FollowedResponse {
                     target: has_body.then(|| Arc::new(target)),
                     ..followed
@@ -273,26 +273,28 @@ impl OriginClient {
             let (head, body) = response.into_parts();
             drain(body).await;
             if has_left {
-                later_redirects.push(detached(head.headers));
+                later_redirects.push(deep_copy_headers(head.headers));
             } else {
-                redirects.push(detached(head.headers));
-                next = at_origin(&route.settings, &headers, &url, &next).unwrap_or(next);
+                redirects.push(deep_copy_headers(head.headers));
+                next = rewrite_to_origin(&route.settings, &headers, &url, &next).unwrap_or(next);
                 has_left = !is_same_server(&url, &next);
             }
             if has_left {
-                let kept =
-                    headers.iter().filter(|(name, _)| SENT_ELSEWHERE.contains(&name.as_str()));
+                let kept = headers
+                    .iter()
+                    .filter(|(name, _)| CROSS_SERVER_HEADERS.contains(&name.as_str()));
                 headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
             }
-            if has_identity(route) && !route.is_origin(&url) && route.is_origin(&next) {
+            if has_client_certificate(route) && !route.is_origin(&url) && route.is_origin(&next) {
                 let why =
                     "another server redirects back to the origin, which would get client_cert";
                 return Err(OriginError::Refused(why.into()));
             }
             url = next;
             let is_for_origin = !has_left && !matches!(rights, RedirectRights::Given);
-            let send =
-                |fields| self.send_on(route, &url, method, fields, (has_left, is_for_origin));
+            let send = |fields| {
+                self.send_redirected(route, &url, method, fields, (has_left, is_for_origin))
+            };
             response = if let RedirectRights::Login(login) = rights {
                 let elsewhere = Some(&url).filter(|url| has_left || !route.is_origin(url));
                 self.send_with_login(route, (login, elsewhere), &mut headers, send).await?
@@ -341,7 +343,7 @@ impl OriginClient {
 
     /// Sends the request for the redirect target `url`. After leaving the first server, a `HEAD` is sent as a one-byte `GET`, because
     /// signed URLs often allow only `GET`.
-    async fn send_on(
+    async fn send_redirected(
         &self,
         route: &Route,
         url: &Uri,
@@ -366,16 +368,16 @@ impl OriginClient {
 
 /// Whether the route presents a TLS client certificate to its origin. Other servers must not be able to trigger requests that use this
 /// certificate.
-pub(super) fn has_identity(route: &Route) -> bool {
+pub(super) fn has_client_certificate(route: &Route) -> bool {
     route.settings.tls.as_ref().is_some_and(|tls| tls.identity.is_some())
 }
 
-const FIRST_BYTE: HeaderValue = HeaderValue::from_static("bytes=0-0");
+const FIRST_BYTE_RANGE: HeaderValue = HeaderValue::from_static("bytes=0-0");
 
 /// Whether the server may have rejected or mishandled the `Range` header set by [`ask_for_first_byte`].
 pub(crate) fn refuses_first_byte(response: &Response<OriginBody>) -> bool {
     match response.status().as_u16() {
-        200 => may_be_range(&FIRST_BYTE, response.status(), response.headers()),
+        200 => may_be_range(&FIRST_BYTE_RANGE, response.status(), response.headers()),
         416 => !response.headers().contains_key(CONTENT_RANGE),
         status => matches!(status, 400 | 403 | 405 | 406 | 500 | 501),
     }
@@ -384,11 +386,11 @@ pub(crate) fn refuses_first_byte(response: &Response<OriginBody>) -> bool {
 /// Sets `Range` to the first byte only, so that a `GET` can substitute for a `HEAD`.
 pub(crate) fn ask_for_first_byte(headers: &mut HeaderMap) {
     headers.remove(IF_RANGE);
-    headers.insert(RANGE, FIRST_BYTE);
+    headers.insert(RANGE, FIRST_BYTE_RANGE);
 }
 
 /// Converts the response to a one-byte `GET` (see [`ask_for_first_byte`]) into a `HEAD` response.
-pub(crate) async fn as_head(response: Response<OriginBody>) -> Response<OriginBody> {
+pub(crate) async fn into_head_response(response: Response<OriginBody>) -> Response<OriginBody> {
     let (mut head, body) = response.into_parts();
     // An empty file has no first byte.
     if matches!(head.status, StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE) {
@@ -422,7 +424,7 @@ fn sent_host<'a>(settings: &'a RouteSettings, headers: &'a HeaderMap) -> Option<
 
 /// Finds the origin that `url` points to, and returns its authority as spelled in the settings. The connection pool is keyed by that
 /// spelling.
-fn as_in_settings<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Authority> {
+fn configured_authority<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Authority> {
     let scheme = url.scheme()?;
     let named = url.authority()?;
     match settings.origins.iter().find(|origin| origin.is_at(scheme, named))? {
@@ -433,10 +435,15 @@ fn as_in_settings<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Auth
 
 /// If the redirect target `next` uses the overridden `Host` that was sent to the origin, rewrites `next` to the origin's real address,
 /// taken from `url`.
-fn at_origin(settings: &RouteSettings, headers: &HeaderMap, url: &Uri, next: &Uri) -> Option<Uri> {
+fn rewrite_to_origin(
+    settings: &RouteSettings,
+    headers: &HeaderMap,
+    url: &Uri,
+    next: &Uri,
+) -> Option<Uri> {
     let host = sent_host(settings, headers)?.to_str().ok()?;
     let scheme = next.scheme_str()?;
-    let authority = as_in_settings(settings, url)?;
+    let authority = configured_authority(settings, url)?;
     // Applications take the scheme from `X-Forwarded-Proto`.
     let is_told =
         headers.get(fields::X_FORWARDED_PROTO).is_some_and(|forwarded| forwarded == scheme);
@@ -449,7 +456,7 @@ fn at_origin(settings: &RouteSettings, headers: &HeaderMap, url: &Uri, next: &Ur
 }
 
 /// Returns the redirect target of `response`, resolved against `url`, or `None` if there is no redirect to follow.
-fn redirect(url: &Uri, response: &Response<OriginBody>) -> Result<Option<Uri>, OriginError> {
+fn redirect_target(url: &Uri, response: &Response<OriginBody>) -> Result<Option<Uri>, OriginError> {
     let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
     let Some(location) =
         response.headers().get(LOCATION).filter(|_| is_redirect && url.host().is_some())
@@ -487,7 +494,7 @@ mod tests {
         let mut value = HeaderValue::from_maybe_shared(buffer.slice(..6)).unwrap();
         value.set_sensitive(true);
         assert!(!buffer.is_unique());
-        let fields = detached(HeaderMap::from_iter([(AUTHORIZATION, value)]));
+        let fields = deep_copy_headers(HeaderMap::from_iter([(AUTHORIZATION, value)]));
         assert!(buffer.is_unique());
         assert!(fields[AUTHORIZATION] == "secret" && fields[AUTHORIZATION].is_sensitive());
     }

@@ -6,7 +6,7 @@ use straightway_caching::structured::members;
 use super::error::OriginError;
 
 /// Transfer codings that compress the body. They are rejected, because the node never requests them and hyper does not decode them.
-const CODED: [&str; 5] = ["gzip", "x-gzip", "deflate", "compress", "x-compress"];
+const COMPRESSING_CODINGS: [&str; 5] = ["gzip", "x-gzip", "deflate", "compress", "x-compress"];
 
 /// Whether a response uses chunked transfer coding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,15 +19,17 @@ pub(super) enum ChunkedCoding {
 
 /// Parses a response's `Transfer-Encoding`. Fails on a compressing coding, and removes unknown codings. Also removes any `Content-Length`,
 /// which a transfer coding overrides.
-pub(super) fn chunks(headers: &mut HeaderMap) -> Result<ChunkedCoding, OriginError> {
+pub(super) fn parse_transfer_encoding(
+    headers: &mut HeaderMap,
+) -> Result<ChunkedCoding, OriginError> {
     let mut chunked = 0;
     let mut others = 0;
     let mut ends_chunked = false;
     let lines = headers.get_all(TRANSFER_ENCODING).iter();
     for coding in lines.flat_map(|line| members(line.as_bytes())) {
         let is = |name: &str| coding.eq_ignore_ascii_case(name.as_bytes());
-        if let Some(name) = CODED.into_iter().find(|name| is(name)) {
-            return Err(broken(format!(
+        if let Some(name) = COMPRESSING_CODINGS.into_iter().find(|name| is(name)) {
+            return Err(framing_error(format!(
                 "its bytes are coded with {name}, which was not asked for"
             )));
         }
@@ -36,7 +38,9 @@ pub(super) fn chunks(headers: &mut HeaderMap) -> Result<ChunkedCoding, OriginErr
     }
     // hyper undoes the chunks only if they come last, and only once.
     if chunked > 1 || chunked == 1 && !ends_chunked {
-        return Err(broken("its bytes are coded after they were cut into chunks".to_owned()));
+        return Err(framing_error(
+            "its bytes are coded after they were cut into chunks".to_owned(),
+        ));
     }
     if chunked + others > 0 {
         headers.remove(CONTENT_LENGTH);
@@ -48,7 +52,7 @@ pub(super) fn chunks(headers: &mut HeaderMap) -> Result<ChunkedCoding, OriginErr
 }
 
 /// Whether the server closes the connection after this response (RFC 9112 §9.3).
-pub(super) fn is_last(version: Version, headers: &HeaderMap) -> bool {
+pub(super) fn closes_connection(version: Version, headers: &HeaderMap) -> bool {
     let has = |name: &[u8]| {
         let lines = headers.get_all(CONNECTION).iter();
         lines
@@ -58,7 +62,7 @@ pub(super) fn is_last(version: Version, headers: &HeaderMap) -> bool {
     has(b"close") || version == Version::HTTP_10 && !has(b"keep-alive")
 }
 
-fn broken(reason: String) -> OriginError {
+fn framing_error(reason: String) -> OriginError {
     OriginError::Broken(reason.into())
 }
 
@@ -92,7 +96,7 @@ mod tests {
             for line in lines {
                 headers.append(TRANSFER_ENCODING, HeaderValue::from_static(line));
             }
-            let found = chunks(&mut headers).ok();
+            let found = parse_transfer_encoding(&mut headers).ok();
             let found = found.map(|chunks| (chunks, headers.contains_key(TRANSFER_ENCODING)));
             assert_eq!(found, expected, "{lines:?}");
             if found.is_some() {

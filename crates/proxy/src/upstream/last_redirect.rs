@@ -106,9 +106,9 @@ impl OriginClient {
             // Otherwise `Connection` could name the fields that carry the limits.
             straightway_caching::remove_hop_by_hop(response.headers_mut());
             let redirects = RedirectChain { fields: &redirects, has_left, had_credentials };
-            redirects.limit(&settings.policy, status, response.headers_mut(), now);
+            redirects.restrict_caching(&settings.policy, status, response.headers_mut(), now);
         }
-        fields::change_response(status, response.headers_mut(), &settings.response_headers);
+        fields::apply_response_headers(status, response.headers_mut(), &settings.response_headers);
         Ok(response)
     }
 }
@@ -136,5 +136,5 @@ async fn ask_target(
         drain(response.into_body()).await;
         return None;
     }
-    Some(target.followed(response))
+    Some(target.wrap_response(response))
 }

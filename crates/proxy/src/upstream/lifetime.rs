@@ -11,11 +11,11 @@ use straightway_caching::{
 };
 
 /// The lifetime of an immutable response: ten years.
-pub(crate) const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
+pub(crate) const IMMUTABLE_LIFETIME: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// The default cache lifetime of a redirect that specifies none. Using the target's lifetime instead could freeze a URL like `/latest` for
 /// a year.
-const UNSTATED: Duration = Duration::from_mins(1);
+const DEFAULT_REDIRECT_LIFETIME: Duration = Duration::from_mins(1);
 
 /// The redirects of an origin that have led to a response.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ pub(super) struct RedirectChain<'a> {
 impl RedirectChain<'_> {
     /// Adjusts the final response's headers for caching under the original URL, so that it is cached no longer and shared no more widely
     /// than the redirects allow.
-    pub(super) fn limit(
+    pub(super) fn restrict_caching(
         self,
         policy: &Policy,
         status: StatusCode,
@@ -85,7 +85,7 @@ impl RedirectChain<'_> {
             fields.remove(AGE);
             fields.remove(EXPIRES);
         }
-        edit(policy, fields, |directives| {
+        edit_directives(policy, fields, |directives| {
             directives.public |= is_public && directives.private != DirectiveScope::Everything;
             // It also allows sharing in spite of `Authorization`, which only the redirects' `public` has allowed so far.
             directives.must_revalidate |=
@@ -113,7 +113,7 @@ fn lifetime_of_redirect(
         return policy.default_lifetime.unwrap_or_default();
     }
     if !states_lifetime(fields, directives) {
-        return policy.default_lifetime.unwrap_or(UNSTATED);
+        return policy.default_lifetime.unwrap_or(DEFAULT_REDIRECT_LIFETIME);
     }
     time_left(&freshness(policy, StatusCode::FOUND, fields, now), now)
 }
@@ -133,7 +133,8 @@ pub(crate) fn make_immutable(
     now: Timestamp,
 ) {
     let has_credentials = request.has_credentials();
-    if !is_success(status) || has_credentials && !is_for_all(policy, request, status, fields, now) {
+    if !is_success(status) || has_credentials && !is_shareable(policy, request, status, fields, now)
+    {
         return;
     }
     if ResponseDirectives::of(fields, &policy.targeted).private == DirectiveScope::Everything {
@@ -141,19 +142,19 @@ pub(crate) fn make_immutable(
     }
     fields.remove(AGE);
     fields.remove(EXPIRES);
-    edit(policy, fields, |directives| {
+    edit_directives(policy, fields, |directives| {
         if directives.no_cache == DirectiveScope::Everything {
             directives.no_cache = DirectiveScope::Nothing;
         }
-        directives.s_maxage = directives.s_maxage.map(|_| FOREVER);
-        directives.max_age = Some(FOREVER);
+        directives.s_maxage = directives.s_maxage.map(|_| IMMUTABLE_LIFETIME);
+        directives.max_age = Some(IMMUTABLE_LIFETIME);
         directives.immutable = true;
         directives.no_store = false;
     });
 }
 
 /// Whether the response could be served from the cache to other clients without revalidation.
-fn is_for_all(
+fn is_shareable(
     policy: &Policy,
     request: &RequestHead<'_>,
     status: StatusCode,
@@ -167,14 +168,14 @@ fn is_for_all(
 }
 
 /// Marks an unsuccessful response as private, because it may be caused by a URL signature that is not part of the cache key.
-pub(crate) fn keep_refusal_private(policy: &Policy, status: StatusCode, fields: &mut HeaderMap) {
+pub(crate) fn make_error_private(policy: &Policy, status: StatusCode, fields: &mut HeaderMap) {
     if !is_success(status) {
         make_private(policy, fields);
     }
 }
 
 fn make_private(policy: &Policy, fields: &mut HeaderMap) {
-    edit(policy, fields, |directives| {
+    edit_directives(policy, fields, |directives| {
         directives.private = DirectiveScope::Everything;
         directives.public = false;
         directives.s_maxage = None;
@@ -195,7 +196,11 @@ fn time_left(freshness: &Freshness, now: Timestamp) -> Duration {
 }
 
 /// Applies `change` to the directives in `Cache-Control`, and in each targeted header that overrides it, such as `CDN-Cache-Control`.
-fn edit(policy: &Policy, fields: &mut HeaderMap, change: impl Fn(&mut ResponseDirectives)) {
+fn edit_directives(
+    policy: &Policy,
+    fields: &mut HeaderMap,
+    change: impl Fn(&mut ResponseDirectives),
+) {
     let targeted = policy.targeted.iter().filter_map(|name| {
         let directives = ResponseDirectives::of(fields, std::slice::from_ref(name));
         directives.targeted.then(|| (name.clone(), directives))
@@ -206,12 +211,12 @@ fn edit(policy: &Policy, fields: &mut HeaderMap, change: impl Fn(&mut ResponseDi
         change(&mut directives);
         let mut lines = fields.get_all(&name).iter().filter_map(|line| line.to_str().ok());
         let no_transform = lines.any(|line| line.to_ascii_lowercase().contains("no-transform"));
-        let value = HeaderValue::try_from(text(&directives, no_transform));
+        let value = HeaderValue::try_from(format_directives(&directives, no_transform));
         fields.insert(name, value.unwrap_or(HeaderValue::from_static("private")));
     }
 }
 
-fn text(directives: &ResponseDirectives, no_transform: bool) -> String {
+fn format_directives(directives: &ResponseDirectives, no_transform: bool) -> String {
     let scopes = [("private", &directives.private), ("no-cache", &directives.no_cache)];
     let scopes = scopes.into_iter().filter_map(|(name, scope)| match scope {
         DirectiveScope::Nothing => None,
@@ -292,7 +297,7 @@ mod tests {
             let mut result = fields(last);
             let redirects =
                 RedirectChain { fields: &[fields(redirect)], has_left: true, had_credentials };
-            redirects.limit(&policy, StatusCode::OK, &mut result, NOW);
+            redirects.restrict_caching(&policy, StatusCode::OK, &mut result, NOW);
             assert_eq!(result, fields(expected), "{redirect} -> {last}");
         }
     }

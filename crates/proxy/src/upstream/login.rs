@@ -25,19 +25,19 @@ struct Challenged {
 
 impl LoginHandshake {
     /// Saves the connection to `server` for the next step of the authentication handshake, closing any previously saved connection.
-    pub(super) fn keep(&self, server: String, sender: RequestSender) {
+    pub(super) fn save_connection(&self, server: String, sender: RequestSender) {
         *self.0.lock() = Some(Challenged { server, sender });
     }
 
     /// Takes the saved connection, if it is connected to `server` and ready for a request.
-    pub(super) fn take(&self, server: &str) -> Option<RequestSender> {
+    pub(super) fn take_connection(&self, server: &str) -> Option<RequestSender> {
         let kept = self.0.lock().take_if(|kept| kept.server == server)?;
         kept.sender.is_ready().then_some(kept.sender)
     }
 }
 
 /// Whether `headers` use an authentication scheme that applies to the whole connection: NTLM, Negotiate or Kerberos.
-pub(crate) fn signs_in(headers: &HeaderMap) -> bool {
+pub(crate) fn uses_connection_auth(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(AUTHORIZATION).into_iter();
     let mut values = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     values.any(|value| {

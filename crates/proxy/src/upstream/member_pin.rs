@@ -62,7 +62,7 @@ impl MemberPin {
 }
 
 /// Returns a copy of `tls` that trusts only `certificate`.
-pub(super) fn pinned(tls: &ClientConfig, certificate: Bytes) -> Arc<ClientConfig> {
+pub(super) fn pinned_tls_config(tls: &ClientConfig, certificate: Bytes) -> Arc<ClientConfig> {
     let algorithms = tls.crypto_provider().signature_verification_algorithms;
     let mut tls = tls.clone();
     tls.dangerous().set_certificate_verifier(Arc::new(PinVerifier { certificate, algorithms }));

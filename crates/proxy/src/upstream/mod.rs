@@ -43,18 +43,18 @@ pub use bucket::{BucketObject, BucketPage};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 pub(crate) use follow::{
-    AskedUrl, FollowedResponse, NoToken, RedirectRights, as_head, ask_for_first_byte,
+    AskedUrl, FollowedResponse, NoToken, RedirectRights, ask_for_first_byte, into_head_response,
     refuses_first_byte,
 };
 pub(crate) use last_redirect::LastRedirect;
-pub(crate) use lifetime::{FOREVER, keep_refusal_private, make_immutable};
+pub(crate) use lifetime::{IMMUTABLE_LIFETIME, make_error_private, make_immutable};
 pub use login::LoginHandshake;
-pub(crate) use login::signs_in;
+pub(crate) use login::uses_connection_auth;
 pub(crate) use member_pin::MemberIdentity;
 pub(crate) use reader::BodyReader;
-pub(crate) use status::{FromBackup, StatusClass, advice_in, is_rate_limit};
+pub(crate) use status::{FromBackup, StatusClass, advisory_headers, is_rate_limit};
 pub use tls::{route_tls, tls_config};
-pub(crate) use tokens::{OWN_AGENT, TokenCache, TokenLogin};
+pub(crate) use tokens::{NODE_USER_AGENT, TokenCache, TokenLogin};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
 pub use verifier::ListedVerifier;
@@ -86,16 +86,16 @@ pub struct OriginClient {
 impl OriginClient {
     /// Creates a client with `tls` as its default TLS configuration.
     pub fn new(tls: Arc<ClientConfig>) -> Self {
-        Self::with(ServerPool::new(tls))
+        Self::with_pool(ServerPool::new(tls))
     }
 
     /// Creates a client for another network thread of this node, with a separate connection pool.
     #[must_use]
     pub fn another(&self) -> Self {
-        Self::with(self.pool.another())
+        Self::with_pool(self.pool.for_another_thread())
     }
 
-    fn with(pool: ServerPool) -> Self {
+    fn with_pool(pool: ServerPool) -> Self {
         Self { members: Arc::new(pool.for_members()), pool: Arc::new(pool), member: None }
     }
 
@@ -107,8 +107,8 @@ impl OriginClient {
     /// Applies a new configuration, with `tls` as the default TLS settings. Drops all pooled connections, except plain HTTP connections
     /// with default settings to origins that `routes` still use.
     pub fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
-        self.pool.prepare(routes, tls);
-        self.members.prepare(&[], tls);
+        self.pool.reconfigure(routes, tls);
+        self.members.reconfigure(&[], tls);
     }
 
     /// Whether the request's `Via` header lists this node, which indicates a forwarding loop.
@@ -153,7 +153,7 @@ impl OriginClient {
         let mut outgoing = OutgoingRequest::new(request);
         let head = &mut outgoing.head;
         fields::add_via(&mut head.headers, &self.pool.via)?;
-        fields::change_request(&head.method, &mut head.headers, &route.settings);
+        fields::apply_request_headers(&head.method, &mut head.headers, &route.settings);
         head.version = Version::HTTP_11;
         let first = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
         let origins = &route.settings.origins;
@@ -170,7 +170,7 @@ impl OriginClient {
                 // The first origin is the one that the request was made for.
                 let is_made_for = index == 0 && skips;
                 if let ((Some(path), Some(host)), false) = (&first, is_made_for) {
-                    outgoing.address(route.path_at(index, path), route.host_at(index, host));
+                    outgoing.set_target(route.path_at(index, path), route.host_at(index, host));
                 }
                 let began = Instant::now();
                 let (counter, answer) = match origin {
@@ -182,10 +182,10 @@ impl OriginClient {
                             continue;
                         }
                         let answer = if route.settings.bucket.is_some() {
-                            Box::pin(self.ask_for_object(&mut outgoing, &server, (route, index)))
+                            Box::pin(self.request_object(&mut outgoing, &server, (route, index)))
                                 .await
                         } else {
-                            outgoing.ask(&server, &route.settings).await
+                            outgoing.send_with_retry(&server, &route.settings).await
                         };
                         (server.counter.clone(), answer)
                     }
@@ -195,7 +195,7 @@ impl OriginClient {
                         let answer = folder::answer(folder, &outgoing.head, may_change);
                         let answer = Box::pin(answer).await;
                         let answer = answer.map(|response| response.map(BodySource::Folder));
-                        (counter, answer.map_err(ServerFailure::early))
+                        (counter, answer.map_err(ServerFailure::retryable))
                     }
                 };
                 let ServerFailure { error, is_final } = match answer {
@@ -206,20 +206,22 @@ impl OriginClient {
                             response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
                         }
                         let status = response.status();
-                        fields::change_response(status, response.headers_mut(), changes);
+                        fields::apply_response_headers(status, response.headers_mut(), changes);
                         let response = response.map(|body| OriginBody::new(body, counter));
-                        if StatusClass::of(status) == StatusClass::Outage && origins.len() > 1 {
+                        if StatusClass::from_status(status) == StatusClass::Outage
+                            && origins.len() > 1
+                        {
                             failed.push(index);
                         } else {
                             failed.retain(|other| *other != index);
                         }
                         let goes_on = origins.len() > 1
                             && outgoing.is_repeatable
-                            && route.settings.next_origin.follows(status);
+                            && route.settings.next_origin.is_tried_after(status);
                         if supersedes(status, passed_over.as_deref().map(Response::status)) {
                             if !goes_on {
                                 let is_from_backup = failed.iter().any(|other| *other < index);
-                                return Ok(marked(response, is_from_backup));
+                                return Ok(mark_if_from_backup(response, is_from_backup));
                             }
                             passed_over = Some(Box::new(response));
                         }
@@ -232,7 +234,9 @@ impl OriginClient {
                     counter.failed(fault);
                 }
                 if is_final {
-                    return passed_over.map(|response| marked(*response, true)).ok_or(error);
+                    return passed_over
+                        .map(|response| mark_if_from_backup(*response, true))
+                        .ok_or(error);
                 }
                 last = error;
                 failed.push(index);
@@ -240,7 +244,7 @@ impl OriginClient {
             }
             // With an answer at hand, no client waits for an origin that could not be reached a moment ago.
             if let Some(response) = passed_over {
-                return Ok(marked(*response, !failed.is_empty()));
+                return Ok(mark_if_from_backup(*response, !failed.is_empty()));
             }
         }
         Err(last)
@@ -250,12 +254,12 @@ impl OriginClient {
 /// Whether a response with `status` should replace the `earlier` response from another origin. "Not found" never replaces a failure,
 /// because the failed origin may have the file.
 fn supersedes(status: StatusCode, earlier: Option<StatusCode>) -> bool {
-    let is_missing = |status| StatusClass::of(status) == StatusClass::Missing;
+    let is_missing = |status| StatusClass::from_status(status) == StatusClass::Missing;
     !is_missing(status) || earlier.is_none_or(is_missing)
 }
 
 /// Labels a redirect generated by the node as the first origin's response for `target`, so that it can be followed like any other redirect.
-pub(crate) fn as_from_origin(
+pub(crate) fn attribute_to_origin(
     route: &Route,
     target: &PathAndQuery,
     mut response: Response<OriginBody>,
@@ -266,7 +270,10 @@ pub(crate) fn as_from_origin(
     response
 }
 
-fn marked(mut response: Response<OriginBody>, is_from_backup: bool) -> Response<OriginBody> {
+fn mark_if_from_backup(
+    mut response: Response<OriginBody>,
+    is_from_backup: bool,
+) -> Response<OriginBody> {
     if is_from_backup {
         response.extensions_mut().insert(FromBackup);
     }

@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::connect::ServerAddress;
-use super::connection::{RequestSender, TakenSocket, speak};
+use super::connection::{RequestSender, TakenSocket, start_http1};
 use super::error::OriginError;
-use super::fields::own_via;
+use super::fields::generate_via;
 use super::login::LoginHandshake;
 use super::member_pin::{MemberIdentity, MemberPin};
 use crate::route::{OriginAddress, RouteSettings, ServerTrust};
@@ -25,9 +25,9 @@ use crate::upstream::counters::{OriginCounter, OriginCounters};
 pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 24 } else { 4096 };
 /// Maximum number of requests per server that are waiting for response headers, so that a burst of misses does not flood the server.
 /// Further requests wait. Streaming bodies do not count.
-pub(super) const MAX_STARTING: usize = if cfg!(test) { 8 } else { 256 };
-/// Maximum time for which a request counts towards [`MAX_STARTING`], so that long polls and uploads do not block other requests.
-const START: Duration = Duration::from_secs(1);
+pub(super) const MAX_STARTING_REQUESTS: usize = if cfg!(test) { 8 } else { 256 };
+/// Maximum time for which a request counts towards [`MAX_STARTING_REQUESTS`], so that long polls and uploads do not block other requests.
+const START_PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of idle connections per server.
 const MAX_IDLE: usize = 32;
 /// How long a connection is kept without a request.
@@ -35,15 +35,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum age at which a connection is reused. Without it, a busy connection would never pick up a DNS change.
 const MAX_AGE: Duration = Duration::from_mins(5);
 /// Maximum number of servers in [`ServerPool::others`]. It can be exceeded while all of them are in use.
-const MAX_OTHERS: usize = 128;
+const MAX_OTHER_SERVERS: usize = 128;
 /// How long an idle connection is assumed to be still open. No common server has a shorter keep-alive timeout.
-const SURELY_OPEN: Duration = Duration::from_secs(1);
+const MAX_SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
 /// How long a server is skipped after it could not be reached.
-const PAUSE: Duration = Duration::from_secs(5);
+const UNREACHABLE_BACKOFF: Duration = Duration::from_secs(5);
 /// Minimum interval between log messages that all connections to a server are in use, or that a server is forbidden.
-const WARN_EVERY: Duration = Duration::from_mins(1);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// Timeout for sending the rest of a request body after the server has already responded.
-const REST_TIMEOUT: Duration = Duration::from_secs(5);
+const UPLOAD_FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One thread's connections to all servers that it has asked.
 #[derive(Debug)]
@@ -126,7 +126,7 @@ pub(super) struct ConnectionPermit {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A permit that a request holds while it waits for response headers, counted against [`MAX_STARTING`].
+/// A permit that a request holds while it waits for response headers, counted against [`MAX_STARTING_REQUESTS`].
 #[derive(Debug)]
 pub(super) struct StartPermit<'a> {
     _permit: SemaphorePermit<'a>,
@@ -145,22 +145,22 @@ pub(super) enum ConnectionReuse {
 
 impl ServerPool {
     pub(super) fn new(tls: Arc<ClientConfig>) -> Self {
-        Self::with(tls, own_via())
+        Self::with_via(tls, generate_via())
     }
 
     /// Creates an empty pool for another network thread, with the same TLS settings and `Via` entry.
-    pub(super) fn another(&self) -> Self {
-        Self { counters: self.counters.another(), ..self.for_members() }
+    pub(super) fn for_another_thread(&self) -> Self {
+        Self { counters: self.counters.for_another_thread(), ..self.for_members() }
     }
 
     /// Creates an empty pool for connections to cluster members. It has separate counters, so that their failures do not count as origin
     /// failures.
     pub(super) fn for_members(&self) -> Self {
-        let pool = Self::with(self.tls.lock().clone(), self.via.clone());
-        Self { counters: OriginCounters::of_members(), ..pool }
+        let pool = Self::with_via(self.tls.lock().clone(), self.via.clone());
+        Self { counters: OriginCounters::for_members(), ..pool }
     }
 
-    fn with(tls: Arc<ClientConfig>, via: HeaderValue) -> Self {
+    fn with_via(tls: Arc<ClientConfig>, via: HeaderValue) -> Self {
         let tls = Mutex::new(tls);
         Self {
             tls,
@@ -174,7 +174,7 @@ impl ServerPool {
 
     /// Applies a new configuration: sets the default TLS settings, and drops the pool entries that may be outdated. See
     /// [`super::OriginClient::prepare`].
-    pub(super) fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
+    pub(super) fn reconfigure(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         *self.tls.lock() = tls.clone();
         let is_named = |authority: &str| {
             routes.iter().flat_map(|route| &route.origins).any(|origin| {
@@ -198,7 +198,7 @@ impl ServerPool {
         reach: ServerTrust,
     ) -> Arc<PooledServer> {
         if reach != ServerTrust::Origin || settings.tls.is_some() || settings.proxy.is_some() {
-            return self.other(scheme, authority, settings, reach, None);
+            return self.other_server(scheme, authority, settings, reach, None);
         }
         let servers = &mut self.servers.lock()[usize::from(*scheme == Scheme::HTTPS)];
         if let Some(server) = servers.get(authority.as_str()) {
@@ -220,13 +220,13 @@ impl ServerPool {
         member: Option<&Arc<dyn MemberIdentity>>,
     ) -> Arc<PooledServer> {
         if member.is_some() && *scheme == Scheme::HTTPS {
-            self.other(scheme, authority, settings, ServerTrust::Origin, member)
+            self.other_server(scheme, authority, settings, ServerTrust::Origin, member)
         } else {
             self.server(scheme, authority, settings, ServerTrust::Origin)
         }
     }
 
-    fn other(
+    fn other_server(
         &self,
         scheme: &Scheme,
         authority: &Authority,
@@ -244,7 +244,7 @@ impl ServerPool {
             *used = Instant::now();
             return server.clone();
         }
-        while others.len() >= MAX_OTHERS {
+        while others.len() >= MAX_OTHER_SERVERS {
             let idle = others.values().filter(|(server, _)| Arc::strong_count(server) == 1);
             let Some((oldest, _)) = idle.min_by_key(|(_, used)| *used).cloned() else { break };
             others.remove(&oldest.key);
@@ -254,7 +254,7 @@ impl ServerPool {
         let counter = match reach {
             ServerTrust::Origin => self.counters.of(&address.to_string()),
             ServerTrust::Named | ServerTrust::Public => {
-                self.counters.of_other(&address.to_string())
+                self.counters.for_other_server(&address.to_string())
             }
         };
         let server = PooledServer::new(counter, address, key.clone());
@@ -263,9 +263,9 @@ impl ServerPool {
     }
 
     /// Logs a rate-limited warning that an origin linked or redirected to a server that the route may not contact.
-    pub(super) fn note_forbidden(&self, error: &OriginError) {
+    pub(super) fn warn_forbidden(&self, error: &OriginError) {
         let mut noted = self.forbidden.lock();
-        if noted.is_none_or(|noted| noted.elapsed() >= WARN_EVERY) {
+        if noted.is_none_or(|noted| noted.elapsed() >= WARNING_INTERVAL) {
             *noted = Some(Instant::now());
             tracing::warn!("{error}");
         }
@@ -279,7 +279,7 @@ impl PooledServer {
             key,
             counter,
             slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            turns: Semaphore::new(MAX_STARTING),
+            turns: Semaphore::new(MAX_STARTING_REQUESTS),
             idle: Mutex::default(),
             skipped_until: Mutex::default(),
             crowded: Mutex::default(),
@@ -294,7 +294,7 @@ impl PooledServer {
         match *skipped_until {
             Some(until) if now < until => true,
             Some(_) => {
-                *skipped_until = Some(now + PAUSE);
+                *skipped_until = Some(now + UNREACHABLE_BACKOFF);
                 false
             }
             None => false,
@@ -302,12 +302,12 @@ impl PooledServer {
     }
 
     /// Notes that the server has answered, so that it is not skipped any longer.
-    pub(super) fn note_answer(&self) {
+    pub(super) fn mark_reachable(&self) {
         *self.skipped_until.lock() = None;
     }
 
-    /// Acquires permits under [`MAX_CONNECTIONS`] and [`MAX_STARTING`], waiting at most `limit`.
-    pub(super) async fn slot(
+    /// Acquires permits under [`MAX_CONNECTIONS`] and [`MAX_STARTING_REQUESTS`], waiting at most `limit`.
+    pub(super) async fn acquire_permits(
         self: &Arc<Self>,
         limit: Duration,
     ) -> Result<(ConnectionPermit, StartPermit<'_>), OriginError> {
@@ -315,7 +315,7 @@ impl PooledServer {
         let (slot, turn) = if let Some(free) = free {
             free
         } else {
-            self.note_crowd();
+            self.warn_saturated();
             let both = async {
                 let slot = self.slots.clone().acquire_owned().await.ok()?;
                 Some((slot, self.turns.acquire().await.ok()?))
@@ -328,21 +328,23 @@ impl PooledServer {
         ))
     }
 
-    fn note_crowd(&self) {
+    fn warn_saturated(&self) {
         let mut crowded = self.crowded.lock();
-        if crowded.is_none_or(|noted| noted.elapsed() >= WARN_EVERY) {
+        if crowded.is_none_or(|noted| noted.elapsed() >= WARNING_INTERVAL) {
             *crowded = Some(Instant::now());
             tracing::warn!(
                 origin = %self.address,
-                "requests wait, because a network thread may have {MAX_STARTING} new requests and {MAX_CONNECTIONS} connections to an origin"
+                "requests wait, because a network thread may have {MAX_STARTING_REQUESTS} new requests and {MAX_CONNECTIONS} connections to an origin"
             );
         }
     }
 
-    fn keep(self: &Arc<Self>, sender: RequestSender, next_user: NextUser) {
+    fn store_for_reuse(self: &Arc<Self>, sender: RequestSender, next_user: NextUser) {
         match next_user {
             NextUser::Any => {}
-            NextUser::Client(handshake) => return handshake.keep(self.key.clone(), sender),
+            NextUser::Client(handshake) => {
+                return handshake.save_connection(self.key.clone(), sender);
+            }
             NextUser::None => return,
         }
         let mut idle = self.idle.lock();
@@ -351,12 +353,12 @@ impl PooledServer {
         }
         idle.connections.push(IdleConnection { sender, since: Instant::now() });
         if !std::mem::replace(&mut idle.is_watched, true) {
-            tokio::spawn(close_old(Arc::downgrade(self)));
+            tokio::spawn(reap_idle_connections(Arc::downgrade(self)));
         }
     }
 
     /// Closes expired idle connections. Returns the time at which the oldest remaining connection became idle.
-    fn close_old(&self) -> Option<Instant> {
+    fn close_expired(&self) -> Option<Instant> {
         let mut idle = self.idle.lock();
         idle.connections
             .retain(|kept| !kept.sender.is_closed() && kept.since.elapsed() < IDLE_TIMEOUT);
@@ -367,9 +369,9 @@ impl PooledServer {
 }
 
 impl StartPermit<'_> {
-    /// Awaits the response headers. Releases this permit when they arrive or after [`START`], whichever comes first.
-    pub(super) async fn until<F: Future>(self, mut head: Pin<&mut F>) -> F::Output {
-        if let Ok(head) = tokio::time::timeout(START, head.as_mut()).await {
+    /// Awaits the response headers. Releases this permit when they arrive or after [`START_PERMIT_TIMEOUT`], whichever comes first.
+    pub(super) async fn hold_until<F: Future>(self, mut head: Pin<&mut F>) -> F::Output {
+        if let Ok(head) = tokio::time::timeout(START_PERMIT_TIMEOUT, head.as_mut()).await {
             return head;
         }
         drop(self);
@@ -386,8 +388,9 @@ impl ConnectionPermit {
         handshake: Option<&LoginHandshake>,
         limit: Duration,
     ) -> Result<ConnectionLease, OriginError> {
-        let of_handshake = handshake.and_then(|handshake| handshake.take(&self.server.key));
-        if let Some(sender) = of_handshake.or_else(|| self.kept(reuse)) {
+        let of_handshake =
+            handshake.and_then(|handshake| handshake.take_connection(&self.server.key));
+        if let Some(sender) = of_handshake.or_else(|| self.take_idle(reuse)) {
             return Ok(self.lease(sender, true));
         }
         // Boxed: it is rare, and larger than all else that a request carries.
@@ -404,11 +407,11 @@ impl ConnectionPermit {
             Ok(Err(error)) => error,
             Err(_) => OriginError::TimedOut,
         };
-        if skipped_until.is_none() && !self.server.counter.announce_unreachable(&error) {
+        if skipped_until.is_none() && !self.server.counter.log_unreachable(&error) {
             let error: &dyn std::error::Error = &error;
             tracing::warn!(origin = %self.server.address, error, "an origin cannot be reached");
         }
-        *skipped_until = Some(Instant::now() + PAUSE);
+        *skipped_until = Some(Instant::now() + UNREACHABLE_BACKOFF);
         Err(error)
     }
 
@@ -423,10 +426,10 @@ impl ConnectionPermit {
         }
     }
 
-    fn kept(&self, reuse: ConnectionReuse) -> Option<RequestSender> {
+    fn take_idle(&self, reuse: ConnectionReuse) -> Option<RequestSender> {
         let oldest = match reuse {
             ConnectionReuse::Any => IDLE_TIMEOUT,
-            ConnectionReuse::SurelyOpen => SURELY_OPEN,
+            ConnectionReuse::SurelyOpen => MAX_SAFE_IDLE_TIME,
             ConnectionReuse::Never => return None,
         };
         let mut idle = self.server.idle.lock();
@@ -446,27 +449,27 @@ impl ConnectionLease {
     }
 
     /// Returns a socket to the pool after its response body was read directly, bypassing hyper. Closes the socket if it cannot be reused.
-    pub(super) fn give_back_taken(self, socket: TakenSocket) {
+    pub(super) fn release_socket(self, socket: TakenSocket) {
         if !self.is_last
             && socket.is_flushed
-            && let Ok(sender) = speak(socket.io, self.sender.opened)
+            && let Ok(sender) = start_http1(socket.io, self.sender.opened)
         {
-            self.slot.server.keep(sender, self.next_user);
+            self.slot.server.store_for_reuse(sender, self.next_user);
         }
     }
 
     /// Returns the connection to the pool if it can be reused. Call this only after the whole response has arrived.
-    pub(super) fn give_back(self) {
+    pub(super) fn release(self) {
         let Self { mut sender, slot, is_last, next_user, .. } = self;
         if sender.is_ready() {
-            slot.server.keep(sender, next_user);
+            slot.server.store_for_reuse(sender, next_user);
         } else if is_last {
             sender.abort();
         } else if !sender.is_closed() {
             // The server answered before it had the whole request.
             tokio::spawn(async move {
-                match tokio::time::timeout(REST_TIMEOUT, sender.ready()).await {
-                    Ok(Ok(())) => slot.server.keep(sender, next_user),
+                match tokio::time::timeout(UPLOAD_FINISH_TIMEOUT, sender.ready()).await {
+                    Ok(Ok(())) => slot.server.store_for_reuse(sender, next_user),
                     Ok(Err(_)) => {}
                     Err(_) => sender.abort(),
                 }
@@ -476,8 +479,8 @@ impl ConnectionLease {
 }
 
 /// Closes connections that were not used for a while. Ends when none is left.
-async fn close_old(server: Weak<PooledServer>) {
-    while let Some(oldest) = server.upgrade().and_then(|server| server.close_old()) {
+async fn reap_idle_connections(server: Weak<PooledServer>) {
+    while let Some(oldest) = server.upgrade().and_then(|server| server.close_expired()) {
         tokio::time::sleep_until(oldest + IDLE_TIMEOUT).await;
     }
 }
@@ -498,10 +501,10 @@ mod tests {
         for reach in [ServerTrust::Origin, ServerTrust::Named] {
             assert!(!Arc::ptr_eq(&busy, &server("a.example", reach)));
         }
-        for number in 0..3 * MAX_OTHERS {
+        for number in 0..3 * MAX_OTHER_SERVERS {
             server(&format!("{number}.example"), ServerTrust::Public);
         }
-        assert_eq!(pool.others.lock().len(), MAX_OTHERS);
+        assert_eq!(pool.others.lock().len(), MAX_OTHER_SERVERS);
         assert!(Arc::ptr_eq(&busy, &server("a.example", ServerTrust::Public)));
         let one = server("b.example", ServerTrust::Origin);
         let other = server("c.example", ServerTrust::Origin);

@@ -65,7 +65,7 @@ impl BodyReader {
         };
         let mut left = len;
         for bytes in &mut read {
-            let body_bytes = at_most(bytes.len(), left);
+            let body_bytes = clamp_len(bytes.len(), left);
             // Bytes beyond the body must not become the response to the next request.
             lease.is_last |= body_bytes < bytes.len();
             bytes.truncate(body_bytes);
@@ -108,7 +108,7 @@ impl BodyReader {
                 let read = ready!(direct.poll_read(cx, room));
                 return Poll::Ready(self.after_read(read));
             }
-            (None, Rest::Broken) => return Poll::Ready(Err(ended_early())),
+            (None, Rest::Broken) => return Poll::Ready(Err(early_eof_error())),
             (None, Rest::Nothing) => return Poll::Ready(Ok(0)),
         };
         let copied = copy_counted(room, &bytes, Reason::Ingest);
@@ -132,11 +132,11 @@ impl BodyReader {
                 let read = ready!(direct.poll_chunk(cx, max_len));
                 self.after_read(read)?
             }
-            (None, Rest::Broken) => return Poll::Ready(Err(ended_early())),
+            (None, Rest::Broken) => return Poll::Ready(Err(early_eof_error())),
             (None, Rest::Nothing) => Bytes::new(),
         };
         if bytes.len() as u64 > max_len {
-            self.unread.push_front(bytes.split_off(at_most(bytes.len(), max_len)));
+            self.unread.push_front(bytes.split_off(clamp_len(bytes.len(), max_len)));
         }
         Poll::Ready(Ok((!bytes.is_empty()).then_some(bytes)))
     }
@@ -163,7 +163,7 @@ impl BodyReader {
         if matches!(&self.rest, Rest::Socket(direct) if direct.left == 0)
             && let Rest::Socket(direct) = std::mem::replace(&mut self.rest, Rest::Nothing)
         {
-            direct.lease.give_back_taken(direct.socket);
+            direct.lease.release_socket(direct.socket);
         }
     }
 }
@@ -174,7 +174,7 @@ impl Direct {
         cx: &mut Context<'_>,
         max_len: u64,
     ) -> Poll<Result<Bytes, OriginError>> {
-        let wanted = at_most(CHUNK_BYTES, max_len.min(self.left));
+        let wanted = clamp_len(CHUNK_BYTES, max_len.min(self.left));
         let mut chunks = take(&mut self.chunks);
         // Short chunks that are still in use share a buffer, rather than hold one each.
         if !chunks.try_reclaim(wanted) && chunks.capacity() <= wanted / 4 {
@@ -190,10 +190,10 @@ impl Direct {
         cx: &mut Context<'_>,
         room: impl BufMut,
     ) -> Poll<Result<usize, OriginError>> {
-        let mut room = room.limit(at_most(usize::MAX, self.left));
+        let mut room = room.limit(clamp_len(usize::MAX, self.left));
         let read = pin!(self.socket.io.read_buf(&mut room)).poll(cx);
         let error = match read {
-            Poll::Ready(Ok(0)) => ended_early(),
+            Poll::Ready(Ok(0)) => early_eof_error(),
             Poll::Ready(Ok(read)) => {
                 self.left -= read as u64;
                 self.stall.note_progress();
@@ -224,10 +224,10 @@ fn poll_data(body: &mut OriginBody, cx: &mut Context<'_>) -> Poll<Result<Bytes, 
     Poll::Ready(Ok(Bytes::new()))
 }
 
-fn ended_early() -> OriginError {
+fn early_eof_error() -> OriginError {
     OriginError::Broken(io::Error::from(io::ErrorKind::UnexpectedEof).into())
 }
 
-fn at_most(len: usize, limit: u64) -> usize {
+fn clamp_len(len: usize, limit: u64) -> usize {
     usize::try_from(limit).map_or(len, |limit| len.min(limit))
 }

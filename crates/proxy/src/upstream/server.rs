@@ -52,7 +52,7 @@ impl OutgoingRequest {
             head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         let body = UploadBody::new(body);
-        let is_repeatable = head.method.is_safe() && body.pace().is_none();
+        let is_repeatable = head.method.is_safe() && body.progress().is_none();
         Self { head, body: Some(body), is_repeatable, signature: None }
     }
 
@@ -61,27 +61,29 @@ impl OutgoingRequest {
     }
 
     /// Sets the request's target and `Host`.
-    pub(super) fn address(&mut self, path_and_query: PathAndQuery, host: HeaderValue) {
+    pub(super) fn set_target(&mut self, path_and_query: PathAndQuery, host: HeaderValue) {
         self.head.uri = path_and_query.into();
         self.head.headers.insert(HOST, host);
     }
 
     /// Sends the request to `server`, and retries if a reused connection turns out to be closed.
-    pub(super) async fn ask(
+    pub(super) async fn send_with_retry(
         &mut self,
         server: &Arc<PooledServer>,
         settings: &RouteSettings,
     ) -> Result<Response<BodySource>, ServerFailure> {
         let mut reuse =
             if self.is_repeatable { ConnectionReuse::Any } else { ConnectionReuse::SurelyOpen };
-        let signs_in = login::signs_in(&self.head.headers);
+        let signs_in = login::uses_connection_auth(&self.head.headers);
         let handshake = self.head.extensions.get::<LoginHandshake>().filter(|_| signs_in).cloned();
         loop {
-            let (slot, turn) =
-                server.slot(settings.response_timeout).await.map_err(ServerFailure::early)?;
+            let (slot, turn) = server
+                .acquire_permits(settings.response_timeout)
+                .await
+                .map_err(ServerFailure::retryable)?;
             let lease = slot.connect(reuse, handshake.as_ref(), settings.connect_timeout).await;
-            let mut lease = lease.map_err(ServerFailure::early)?;
-            let answer = turn.until(pin!(self.send(&mut lease, settings))).await;
+            let mut lease = lease.map_err(ServerFailure::retryable)?;
+            let answer = turn.hold_until(pin!(self.send(&mut lease, settings))).await;
             let error = match answer {
                 Ok(mut response) => {
                     let status = response.status();
@@ -91,7 +93,7 @@ impl OutgoingRequest {
                         let error = OriginError::ProxyRefused(status);
                         return Err(ServerFailure { error, is_final: !self.is_repeatable });
                     }
-                    server.note_answer();
+                    server.mark_reachable();
                     if signs_in {
                         response.extensions_mut().insert(SignedIn);
                         let is_challenge = response.status() == StatusCode::UNAUTHORIZED;
@@ -101,10 +103,10 @@ impl OutgoingRequest {
                     let has_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                     if has_switched && !self.head.headers.contains_key(UPGRADE) {
                         let cause = "it switches to a protocol that was not asked for".into();
-                        return Err(ServerFailure::late(OriginError::Broken(cause)));
+                        return Err(ServerFailure::not_retryable(OriginError::Broken(cause)));
                     }
                     let response = receive(&self.head, response, lease, settings);
-                    return response.map_err(ServerFailure::late);
+                    return response.map_err(ServerFailure::not_retryable);
                 }
                 Err(error) => error,
             };
@@ -128,18 +130,18 @@ impl OutgoingRequest {
         let Some(body) = body else {
             return Err(OriginError::Unreachable("the request cannot be sent twice".into()));
         };
-        let pace = body.pace();
+        let pace = body.progress();
         lease.is_upload = pace.is_some();
         if self.head.headers.contains_key(UPGRADE) {
             lease.sender.allow_upgrade();
         }
         let signed = match &self.signature {
-            Some(signature) => Some(Box::pin(signed(signature, self.head.clone())).await?),
+            Some(signature) => Some(Box::pin(sign_head(signature, self.head.clone())).await?),
             None => None,
         };
         let answer = {
             let mut head = signed.map_or_else(|| self.head.clone(), |head| *head);
-            lease.address().address_to_proxy(&mut head)?;
+            lease.address().rewrite_for_proxy(&mut head)?;
             lease.sender.try_send_request(Request::from_parts(head, body))
         };
         let limit = settings.response_timeout;
@@ -148,7 +150,7 @@ impl OutgoingRequest {
             Some(pace) => tokio::select! {
                 biased;
                 answer = answer => answer,
-                () = pace.stalled(limit) => return Err(OriginError::TimedOut),
+                () = pace.wait_for_stall(limit) => return Err(OriginError::TimedOut),
             },
         };
         answer.map_err(|mut error| {
@@ -170,18 +172,18 @@ impl OutgoingRequest {
 
 impl ServerFailure {
     /// Creates a failure that allows a retry on another server, for example because the request was never sent.
-    pub(super) fn early(error: OriginError) -> Self {
+    pub(super) fn retryable(error: OriginError) -> Self {
         Self { error, is_final: false }
     }
 
     /// Creates a failure that forbids a retry on another server, because the response had already begun.
-    fn late(error: OriginError) -> Self {
+    fn not_retryable(error: OriginError) -> Self {
         Self { error, is_final: true }
     }
 }
 
 /// Signs the request head. The result is boxed, so that it does not enlarge the futures of unsigned requests.
-async fn signed(
+async fn sign_head(
     signature: &RequestSignature,
     mut head: request::Parts,
 ) -> Result<Box<request::Parts>, OriginError> {
@@ -198,12 +200,12 @@ fn receive(
     settings: &RouteSettings,
 ) -> Result<Response<BodySource>, OriginError> {
     let (mut head, incoming) = response.into_parts();
-    lease.is_last = framing::is_last(head.version, &head.headers);
+    lease.is_last = framing::closes_connection(head.version, &head.headers);
     let is_coded = head.headers.contains_key(TRANSFER_ENCODING);
-    let chunks = framing::chunks(&mut head.headers)?;
+    let chunks = framing::parse_transfer_encoding(&mut head.headers)?;
     if is_coded && chunks == ChunkedCoding::Unused {
         // Only the end of the connection ends the body, and the server may be waiting for another request.
-        lease.sender.end();
+        lease.sender.shutdown_write();
     }
     let has_certain_end = incoming.is_end_stream()
         || chunks == ChunkedCoding::Used
@@ -212,7 +214,7 @@ fn receive(
         || lease.address().is_encrypted();
     let mut body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
     if matches!(asked.method, Method::GET | Method::HEAD) {
-        let len = extent::settle(&asked.headers, &mut head, settings.mirror.is_none());
+        let len = extent::normalize_range(&asked.headers, &mut head, settings.mirror.is_none());
         let len = len.map_err(|error| OriginError::Refused(error.into()))?;
         body.owed = len.filter(|_| asked.method == Method::GET);
     }

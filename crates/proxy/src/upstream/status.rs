@@ -17,7 +17,7 @@ pub(crate) enum StatusClass {
 }
 
 impl StatusClass {
-    pub(crate) fn of(status: StatusCode) -> Self {
+    pub(crate) fn from_status(status: StatusCode) -> Self {
         match status.as_u16() {
             ..=399 => Self::Found,
             404 | 410 => Self::Missing,
@@ -38,7 +38,7 @@ pub(crate) fn is_rate_limit(name: &HeaderName) -> bool {
 }
 
 /// Returns the `Retry-After`, `Warning` and rate limit headers from `fields`.
-pub(crate) fn advice_in(fields: &HeaderMap) -> HeaderMap {
+pub(crate) fn advisory_headers(fields: &HeaderMap) -> HeaderMap {
     let is_advice = |name| is_rate_limit(name) || name == RETRY_AFTER || name == WARNING;
     let advice = fields.iter().filter(|(name, _)| is_advice(name));
     advice.map(|(name, value)| (name.clone(), value.clone())).collect()

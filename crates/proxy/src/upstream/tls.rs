@@ -38,14 +38,14 @@ pub fn tls_config(
         |origin| matches!(origin, OriginAddress::Server { scheme, .. } if *scheme == http::uri::Scheme::HTTPS),
     );
     let trust = if has_encrypted_origin {
-        Some(verifier(&[], provider).map_err(CertificatesError)?)
+        Some(build_verifier(&[], provider).map_err(CertificatesError)?)
     } else if routes.iter().any(|route| route.follow_redirects || route.mirror.is_some()) {
         let missing = |error: &rustls::Error| {
             tracing::warn!(%error, "redirects to https servers will fail; install the package ca-certificates");
         };
-        verifier(&[], provider).inspect_err(missing).ok()
+        build_verifier(&[], provider).inspect_err(missing).ok()
     } else if encrypted_members && !routes.is_empty() {
-        verifier(&[], provider).ok()
+        build_verifier(&[], provider).ok()
     } else {
         None
     };
@@ -71,7 +71,7 @@ pub fn route_tls(
         HEXLOWER.encode(&certificates.iter().fold(Sha256::new(), Sha256::chain_update).finalize())
     };
     let provider = Arc::new(ring::default_provider());
-    let trust = verifier(authorities, provider.clone()).map_err(|error| {
+    let trust = build_verifier(authorities, provider.clone()).map_err(|error| {
         format!("the trusted certificates cannot be read ({error}); check ca_file, or install the package ca-certificates")
     })?;
     let builder = ClientConfig::builder_with_provider(provider)
@@ -99,14 +99,14 @@ pub fn route_tls(
 }
 
 /// Reads the certificates in `SSL_CERT_FILE`. Errors are ignored, because the system's verifier reads the same file and reports them.
-fn named_certificates() -> Vec<CertificateDer<'static>> {
+fn read_ssl_cert_file() -> Vec<CertificateDer<'static>> {
     let file = std::env::var_os("SSL_CERT_FILE");
     let all = file.and_then(|file| CertificateDer::pem_file_iter(file).ok());
     all.into_iter().flatten().map_while(Result::ok).collect()
 }
 
 /// Builds a verifier that trusts the system's certificates, those in `SSL_CERT_FILE`, and those in `further`.
-fn verifier(
+fn build_verifier(
     further: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,
 ) -> Result<ListedVerifier, rustls::Error> {
@@ -114,6 +114,6 @@ fn verifier(
         [] => Verifier::new(provider)?,
         _ => Verifier::new_with_extra_roots(further.to_vec(), provider)?,
     };
-    let listed = [named_certificates().as_slice(), further].concat();
-    Ok(ListedVerifier::of_origins(Arc::new(system), listed))
+    let listed = [read_ssl_cert_file().as_slice(), further].concat();
+    Ok(ListedVerifier::for_origins(Arc::new(system), listed))
 }

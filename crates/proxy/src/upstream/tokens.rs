@@ -13,14 +13,14 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
-use super::follow::{ChallengeHandler, LoginOutcome, RedirectRights, has_identity};
-use super::status::{StatusClass, advice_in};
+use super::follow::{ChallengeHandler, LoginOutcome, RedirectRights, has_client_certificate};
+use super::status::{StatusClass, advisory_headers};
 use super::{OriginClient, OriginError};
 use crate::bounded_table::BoundedTable;
 use crate::route::Route;
 
 /// The `User-Agent` of the requests that a mirror makes.
-pub(crate) const OWN_AGENT: HeaderValue =
+pub(crate) const NODE_USER_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("straightway/", env!("CARGO_PKG_VERSION")));
 /// Maximum number of cached registry tokens.
 const MAX_TOKENS: usize = 1024;
@@ -110,13 +110,14 @@ impl<'a> TokenLogin<'a> {
         let is_barred = match elsewhere {
             None => self.scope.is_none(),
             Some(_) => {
-                has_identity(route) && service.as_ref().is_some_and(|url| route.is_origin(url))
+                has_client_certificate(route)
+                    && service.as_ref().is_some_and(|url| route.is_origin(url))
             }
         };
         let credentials = self.credentials.filter(|_| elsewhere.is_none());
         let (mut value, lifetime) = match (&service, credentials) {
             _ if is_barred || count == MAX_LOGINS => return Ok(LoginOutcome::Denied),
-            (Some(url), _) => match ask(client, route, url, credentials).await? {
+            (Some(url), _) => match request_token(client, route, url, credentials).await? {
                 Ok(token) => token,
                 Err(refusal) => return Ok(LoginOutcome::NoToken(refusal)),
             },
@@ -176,24 +177,24 @@ fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
 
 /// Requests a token from the token service at `url`, and returns it with its lifetime. If the service responds with an error, the inner
 /// `Err` holds the status and headers to send to the client.
-async fn ask(
+async fn request_token(
     client: &OriginClient,
     route: &Route,
     url: &Uri,
     credentials: Option<&HeaderValue>,
 ) -> Result<Result<(HeaderValue, Duration), Response<()>>, OriginError> {
-    let mut fields = HeaderMap::from_iter([(USER_AGENT, OWN_AGENT)]);
+    let mut fields = HeaderMap::from_iter([(USER_AGENT, NODE_USER_AGENT)]);
     fields.extend(credentials.map(|credentials| (AUTHORIZATION, credentials.clone())));
     let first = client.send_to(route, url, Method::GET, fields.clone(), false).await?;
     let response =
         client.follow(route, &Method::GET, fields, first, RedirectRights::Given).await?.response;
     let status = response.status();
-    let class = StatusClass::of(response.status());
+    let class = StatusClass::from_status(response.status());
     if class != StatusClass::Found {
         let is_kept = class == StatusClass::Outage || status == StatusCode::FORBIDDEN;
         let mut refusal = Response::new(());
         *refusal.status_mut() = if is_kept { status } else { StatusCode::UNAUTHORIZED };
-        *refusal.headers_mut() = advice_in(response.headers());
+        *refusal.headers_mut() = advisory_headers(response.headers());
         return Ok(Err(refusal));
     }
     let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect();

@@ -28,7 +28,7 @@ pub(super) async fn open(
         let read = stream.read(&mut head[len..]).await.map_err(OriginError::unreachable)?;
         len += read;
         let head = &head[..len];
-        match status(head) {
+        match parse_status(head) {
             Some(status) if !status.is_success() => return Err(OriginError::ProxyRefused(status)),
             Some(_) if head.ends_with(b"\n\r\n") || head.ends_with(b"\n\n") => return Ok(()),
             _ if read == 0 => {
@@ -39,6 +39,6 @@ pub(super) async fn open(
     }
 }
 
-fn status(head: &[u8]) -> Option<StatusCode> {
+fn parse_status(head: &[u8]) -> Option<StatusCode> {
     StatusCode::from_bytes(head.strip_prefix(b"HTTP/1.")?.get(2..5)?).ok()
 }

@@ -42,30 +42,30 @@ impl UploadBody {
         if body.is_end_stream() {
             return Self(None);
         }
-        Self(Some(Sending { body, pace: Arc::new(UploadProgress::begun(Instant::now())) }))
+        Self(Some(Sending { body, pace: Arc::new(UploadProgress::started_at(Instant::now())) }))
     }
 
     /// The progress of the upload; `None` if there is no body.
-    pub(super) fn pace(&self) -> Option<Arc<UploadProgress>> {
+    pub(super) fn progress(&self) -> Option<Arc<UploadProgress>> {
         self.0.as_ref().map(|sending| sending.pace.clone())
     }
 }
 
 impl UploadProgress {
     /// Completes once the origin has accepted no body data for `limit`. Time spent waiting for the client does not count.
-    pub(super) async fn stalled(&self, limit: Duration) {
+    pub(super) async fn wait_for_stall(&self, limit: Duration) {
         let sent = Instant::now();
-        while let Some(left) = self.left(sent, Instant::now(), limit) {
+        while let Some(left) = self.time_until_stall(sent, Instant::now(), limit) {
             tokio::time::sleep(left).await;
         }
     }
 
-    fn begun(now: Instant) -> Self {
+    fn started_at(now: Instant) -> Self {
         Self { taken: Mutex::new(Some(now)) }
     }
 
     /// Returns the time remaining until an upload that started at `sent` counts as stalled, or `None` if it has stalled already.
-    fn left(&self, sent: Instant, now: Instant, limit: Duration) -> Option<Duration> {
+    fn time_until_stall(&self, sent: Instant, now: Instant, limit: Duration) -> Option<Duration> {
         let since = self.taken.lock().map_or(now, |taken| taken.max(sent));
         let left = limit.saturating_sub(now.saturating_duration_since(since));
         (!left.is_zero()).then_some(left)
@@ -104,7 +104,7 @@ mod tests {
         let start = Instant::now();
         let limit = Duration::from_secs(10);
         let at = |second| start + Duration::from_secs(second);
-        let pace = UploadProgress::begun(start);
+        let pace = UploadProgress::started_at(start);
         for (taken, sent, now, left) in [
             (Some(0), 0, 9, Some(1)),
             (Some(0), 0, 10, None),
@@ -116,7 +116,7 @@ mod tests {
             (None, 0, 100, Some(10)),
         ] {
             *pace.taken.lock() = taken.map(at);
-            let found = pace.left(at(sent), at(now), limit);
+            let found = pace.time_until_stall(at(sent), at(now), limit);
             assert_eq!(found, left.map(Duration::from_secs), "{taken:?} {sent} {now}");
         }
     }

@@ -26,7 +26,7 @@ enum ServerKind {
 
 impl ListedVerifier {
     /// Creates a verifier for origins. A certificate in `listed` needs no trusted issuer, but must match the host name.
-    pub(super) fn of_origins(
+    pub(super) fn for_origins(
         authorities: Arc<dyn ServerCertVerifier>,
         listed: Vec<CertificateDer<'static>>,
     ) -> Self {
@@ -55,7 +55,7 @@ impl ServerCertVerifier for ListedVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if self.listed.iter().any(|listed| listed == end_entity)
-            && holds_alone(end_entity, self.server, server_name, now)?
+            && is_valid_without_issuer(end_entity, self.server, server_name, now)?
         {
             return Ok(ServerCertVerified::assertion());
         }
@@ -93,7 +93,7 @@ impl ServerCertVerifier for ListedVerifier {
 
 /// Checks the validity period and host name of an explicitly trusted certificate. Returns `false` if the certificate still needs a trusted
 /// issuer.
-fn holds_alone(
+fn is_valid_without_issuer(
     certificate: &CertificateDer<'_>,
     server: ServerKind,
     name: &ServerName<'_>,
@@ -143,7 +143,7 @@ mod tests {
                 let now =
                     UnixTime::since_unix_epoch(Duration::from_hours((year - 1970) * 365 * 24));
                 let name = host.try_into().expect("a name");
-                let result = holds_alone(&certificate, ServerKind::Origin, &name, now);
+                let result = is_valid_without_issuer(&certificate, ServerKind::Origin, &name, now);
                 assert_eq!(result == Ok(true), is_valid, "{host} {year}: {result:?}");
             }
         }
@@ -163,7 +163,7 @@ mod tests {
             let certificate = CertificateDer::from_pem_slice(pem).expect("a certificate");
             let name = "localhost".try_into().expect("a name");
             assert_eq!(
-                holds_alone(&certificate, server, &name, in_2033).ok(),
+                is_valid_without_issuer(&certificate, server, &name, in_2033).ok(),
                 expected,
                 "{server:?}"
             );

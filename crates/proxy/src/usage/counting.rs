@@ -6,8 +6,8 @@ use straightway_mirrors::Preset;
 
 use super::largest::LargestPrefixes;
 use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
-use crate::key::{BLOB_START, KeyForm, ResponseKey, SCHEMES};
-use crate::request::mirrored::{DIGEST, LENGTH, parsed};
+use crate::key::{BLOB_SEPARATOR, KeyForm, ResponseKey, SCHEMES};
+use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 use crate::route::{KeyOwner, KeyOwners, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
@@ -17,11 +17,11 @@ const MAX_BLOBS: usize = 100_000;
 /// Maximum total length of the row prefixes that are remembered for attributing blobs to report rows.
 const MAX_LABEL_BYTES: usize = 1 << 20;
 /// The index of the usage group for objects stored directly on the node.
-const OWN: usize = 0;
+const OWN_OBJECTS_GROUP: usize = 0;
 /// The index of the usage group for responses that match no route.
-const UNROUTED: usize = 1;
+const UNROUTED_GROUP: usize = 1;
 /// The index of the first route's usage group. The other routes follow in order.
-const ROUTES: usize = 2;
+const FIRST_ROUTE_GROUP: usize = 2;
 
 /// Sums the disk usage of the objects under a key prefix.
 #[derive(Debug)]
@@ -54,9 +54,9 @@ impl<'a> UsageCounter<'a> {
             routes,
             owners: KeyOwners::new(routes),
             node,
-            prefixes: disjoint(prefixes),
-            below_mirrors: routes.below_mirrors(typed, node),
-            largest: LargestPrefixes::new(ROUTES + routes.iter().count()),
+            prefixes: remove_nested_prefixes(prefixes),
+            below_mirrors: routes.relative_to_mirrors(typed, node),
+            largest: LargestPrefixes::new(FIRST_ROUTE_GROUP + routes.iter().count()),
             labels: HashMap::new(),
             label_bytes: 0,
             blobs: HashMap::new(),
@@ -71,7 +71,7 @@ impl<'a> UsageCounter<'a> {
         if self.routes.has_mirror() && ranges.iter().any(|range| is_response(range)) {
             ranges.extend(SCHEMES.map(str::to_owned));
         }
-        disjoint(ranges)
+        remove_nested_prefixes(ranges)
     }
 
     /// Whether [`Self::add`] needs the attributes of the object with this key.
@@ -84,7 +84,11 @@ impl<'a> UsageCounter<'a> {
         let matched = self.prefixes.iter().find(|prefix| key.starts_with(*prefix)).map(String::len);
         if !is_response(key) {
             if let Some(matched) = matched {
-                self.largest.add(OWN, up_to_slash(key, matched), UsageAmount { bytes, objects: 1 });
+                self.largest.add(
+                    OWN_OBJECTS_GROUP,
+                    up_to_slash(key, matched),
+                    UsageAmount { bytes, objects: 1 },
+                );
             }
             return;
         }
@@ -97,17 +101,18 @@ impl<'a> UsageCounter<'a> {
         let Some(owner) = self.owners.of(&parsed) else {
             if let Some(matched) = matched {
                 let server = key.find("://").map_or(0, |end| end + "://".len());
-                self.largest.add(UNROUTED, row_of(key, url, matched, server), amount);
+                self.largest.add(UNROUTED_GROUP, row_of(key, url, matched, server), amount);
             }
             return;
         };
-        let group = ROUTES + owner.place;
+        let group = FIRST_ROUTE_GROUP + owner.place;
         let mirror = owner.route.settings.mirror.as_ref();
-        let matched = matched.or_else(|| self.matched_elsewhere(owner, url));
-        if let Some(digits) = key[url.len()..].strip_prefix(BLOB_START).filter(|_| mirror.is_some())
+        let matched = matched.or_else(|| self.match_on_other_server(owner, url));
+        if let Some(digits) =
+            key[url.len()..].strip_prefix(BLOB_SEPARATOR).filter(|_| mirror.is_some())
         {
-            let row = matched.map(|matched| &key[..matched.max(url.len() + BLOB_START.len())]);
-            self.add_blob(blob_number(url, digits), group, row, amount);
+            let row = matched.map(|matched| &key[..matched.max(url.len() + BLOB_SEPARATOR.len())]);
+            self.add_blob(blob_id(url, digits), group, row, amount);
             return;
         }
         let Some(matched) = matched else { return };
@@ -132,12 +137,14 @@ impl<'a> UsageCounter<'a> {
     pub fn finish(self) -> UsageSurvey {
         let routes: Vec<_> = self.routes.iter().collect();
         let label = |group: usize, prefix: String| {
-            let Some(route) = group.checked_sub(ROUTES).map(|place| routes[place]) else {
-                let kind = if group == OWN { UsageKind::Own } else { UsageKind::Unrouted };
+            let Some(route) = group.checked_sub(FIRST_ROUTE_GROUP).map(|place| routes[place])
+            else {
+                let kind =
+                    if group == OWN_OBJECTS_GROUP { UsageKind::Own } else { UsageKind::Unrouted };
                 return UsageLabel { prefix, route: None, kind, path: None };
             };
             let kind =
-                if prefix.contains(BLOB_START) { UsageKind::Digests } else { UsageKind::Route };
+                if prefix.contains(BLOB_SEPARATOR) { UsageKind::Digests } else { UsageKind::Route };
             let path = route.client_path(&prefix, self.node).filter(|_| !prefix.contains('#'));
             let path = path
                 .or_else(|| (!prefix.is_empty() && !is_response(&prefix)).then(|| prefix.clone()));
@@ -162,9 +169,9 @@ impl<'a> UsageCounter<'a> {
 
     /// Matches the requested prefix against a mirror's `url` on a non-origin server. Returns the length of the matched part of `url`, or
     /// `None` if it does not match.
-    fn matched_elsewhere(&self, owner: KeyOwner<'_>, url: &str) -> Option<usize> {
+    fn match_on_other_server(&self, owner: KeyOwner<'_>, url: &str) -> Option<usize> {
         let wanted = self.below_mirrors[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
-        let server = owner.route.path_elsewhere(&url[..owner.base])?;
+        let server = owner.route.path_for_other_server(&url[..owner.base])?;
         match wanted.strip_prefix(&server) {
             Some(rest) => url[owner.base..].starts_with(rest).then_some(owner.base + rest.len()),
             None => server.starts_with(wanted).then_some(owner.base),
@@ -177,7 +184,7 @@ impl<'a> UsageCounter<'a> {
             *sum += amount;
             return;
         }
-        let label = row.and_then(|row| self.label(group, row));
+        let label = row.and_then(|row| self.intern_label(group, row));
         if self.blobs.len() < MAX_BLOBS && label.is_some() == row.is_some() {
             self.blobs.insert(number, (amount, label));
         } else if let Some(row) = row {
@@ -190,19 +197,19 @@ impl<'a> UsageCounter<'a> {
         else {
             return;
         };
-        let digest = head.headers().get(DIGEST).and_then(|digest| digest.to_str().ok());
-        if let Some(digits) = digest.and_then(|digest| digest.strip_prefix(&BLOB_START[1..]))
+        let digest = head.headers().get(DIGEST_HEADER).and_then(|digest| digest.to_str().ok());
+        if let Some(digits) = digest.and_then(|digest| digest.strip_prefix(&BLOB_SEPARATOR[1..]))
             && self.names.len() < MAX_BLOBS
-            && let Some(label) = self.label(group, row)
+            && let Some(label) = self.intern_label(group, row)
         {
-            let len = parsed(head.headers(), &LENGTH).unwrap_or(0);
-            self.names.push((blob_number(root, digits), len, label));
+            let len = parse_header(head.headers(), &LENGTH_HEADER).unwrap_or(0);
+            self.names.push((blob_id(root, digits), len, label));
         }
     }
 
     /// Returns the label index for `(group, prefix)`, and adds the label if it is new. Returns `None` if that would exceed
     /// `MAX_LABEL_BYTES`.
-    fn label(&mut self, group: usize, prefix: &str) -> Option<usize> {
+    fn intern_label(&mut self, group: usize, prefix: &str) -> Option<usize> {
         let label = (group, prefix.to_owned());
         let next = self.labels.len();
         if let Some(place) = self.labels.get(&label) {
@@ -226,7 +233,7 @@ fn is_response(key: &str) -> bool {
     SCHEMES.iter().any(|scheme| key.starts_with(scheme))
 }
 
-fn disjoint(mut prefixes: Vec<String>) -> Vec<String> {
+fn remove_nested_prefixes(mut prefixes: Vec<String>) -> Vec<String> {
     prefixes.sort();
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
     prefixes
@@ -251,7 +258,7 @@ fn row_of<'k>(key: &'k str, url: &'k str, matched: usize, start: usize) -> &'k s
 
 /// Derives a blob's ID from its key prefix `root` and its hex digest. The ID is the same on all members, and has only 48 bits to keep their
 /// JSON responses short.
-fn blob_number(root: &str, digits: &str) -> u64 {
+fn blob_id(root: &str, digits: &str) -> u64 {
     let start = digits.get(..12).and_then(|start| u64::from_str_radix(start, 16).ok());
     start.unwrap_or(0) ^ crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, root.as_bytes())
 }

@@ -38,7 +38,9 @@ impl LargestPrefixes {
             return;
         }
         if self.held_bytes > MAX_BYTES {
-            self.keep(self.groups.iter().map(|group| group.prefixes.len()).sum::<usize>() / 2);
+            self.retain_largest(
+                self.groups.iter().map(|group| group.prefixes.len()).sum::<usize>() / 2,
+            );
         }
         self.held_bytes += prefix.len() + ENTRY_BYTES;
         self.groups[group].prefixes.insert(prefix.into(), amount);
@@ -46,11 +48,11 @@ impl LargestPrefixes {
 
     /// Returns the groups, keeping only the `max_prefixes` largest prefixes across all of them.
     pub(super) fn into_groups(mut self, max_prefixes: usize) -> Vec<PrefixGroup> {
-        self.keep(max_prefixes);
+        self.retain_largest(max_prefixes);
         self.groups
     }
 
-    fn keep(&mut self, max_prefixes: usize) {
+    fn retain_largest(&mut self, max_prefixes: usize) {
         let all = self.groups.iter().flat_map(|group| group.prefixes.values());
         let mut sizes: Vec<_> = all.map(|amount| Reverse(amount.bytes)).collect();
         if sizes.len() <= max_prefixes {

@@ -60,7 +60,7 @@ impl UsageReport {
         let mut routes: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         for (label, amount) in rows {
             usage.total += amount;
-            *routes.entry(label.of_rest()).or_default() += amount;
+            *routes.entry(label.catch_all()).or_default() += amount;
             if usage.rows.len() < limit && !label.prefix.is_empty() {
                 usage.rows.push(UsageRow { label: label.clone(), amount });
             } else {

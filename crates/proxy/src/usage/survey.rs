@@ -92,7 +92,7 @@ impl UsageSurvey {
         }
         self.rows.sort_unstable_by_key(|row| Reverse(row.amount.bytes));
         for (place, UsageRow { label, amount }) in self.rows.drain(..).enumerate() {
-            *rows.entry(if place < max_rows { label } else { label.of_rest() }).or_default() +=
+            *rows.entry(if place < max_rows { label } else { label.catch_all() }).or_default() +=
                 amount;
         }
         self.rows = rows.into_iter().map(|(label, amount)| UsageRow { label, amount }).collect();
@@ -116,7 +116,7 @@ impl UsageSurvey {
 
 impl UsageLabel {
     /// Returns the label of this route's catch-all row, which sums up the objects without a row of their own.
-    pub(super) fn of_rest(&self) -> Self {
+    pub(super) fn catch_all(&self) -> Self {
         let kind = if self.kind == UsageKind::Digests { UsageKind::Route } else { self.kind };
         Self { prefix: String::new(), route: self.route.clone(), kind, path: None }
     }

@@ -32,7 +32,7 @@ use crate::upstream::OriginError;
 /// behind or tries its own origin request.
 const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a reader that is held up by slower readers waits before it retries switching to its own origin request.
-const RETRY_PAUSE: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// Reads a range of one version of a response.
 pub(crate) struct DeliveryReader {
@@ -103,7 +103,7 @@ impl DeliveryReader {
         let fallback = OriginFallback::new(bodies, request, head, len);
         let has_digest = range == (0..len.unwrap_or(u64::MAX)) && fallback.hasher().is_some();
         let sliced = match &body {
-            CachedBody::Stored(entry) => entry.sliced(),
+            CachedBody::Stored(entry) => entry.sliced_body(),
             CachedBody::Arriving(_) | CachedBody::Striped(_) => None,
         };
         let slices =
@@ -124,40 +124,40 @@ impl DeliveryReader {
     }
 
     /// Creates a reader for `range` of a stored response, skipping the first `sent` bytes, which the client already has.
-    pub(crate) fn continuing(
+    pub(crate) fn resume_stored(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
         object: Object,
         range: Range<u64>,
         sent: u64,
     ) -> Option<Self> {
-        let entry = StoredResponse::of(object)?;
+        let entry = StoredResponse::from_object(object)?;
         let lacks_checksum = sent > 0 && !entry.head.has_safe_validator();
         let mut reader =
             Self::new(bodies, request, entry.head.clone(), CachedBody::Stored(entry), range);
         reader.lacks_checksum = lacks_checksum;
         reader.progress.rest.start += sent;
         if sent == 0 {
-            reader.keep_checksum();
+            reader.start_checksum();
         }
         Some(reader)
     }
 
     /// Sets the first source to a body that is still arriving, at the position of `reader`.
-    pub(crate) fn reading(self, body: Arc<SharedBody>, reader: SharedReader) -> Self {
+    pub(crate) fn with_shared_source(self, body: Arc<SharedBody>, reader: SharedReader) -> Self {
         Self { source: Source::shared(body, reader, 0), ..self }
     }
 
     /// Starts a checksum of the delivered bytes if one is needed to prove that a new response begins with the same
     /// bytes. Call it before the client gets its first byte.
-    pub(crate) fn keep_checksum(&mut self) {
+    pub(crate) fn start_checksum(&mut self) {
         // A validator does not tell whether the bytes that a transfer has not verified yet are right.
         if self.has_digest && matches!(self.cached, Some(CachedBody::Arriving(_)))
             || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
         {
-            self.progress.keep_checksum(new_damage_checksum);
+            self.progress.start_checksum(new_damage_checksum);
         } else if !self.fallback.head.has_safe_validator() {
-            self.progress.keep_checksum(new_checksum);
+            self.progress.start_checksum(new_checksum);
         }
     }
 
@@ -180,16 +180,16 @@ impl DeliveryReader {
 
     /// The next bytes, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
-        while self.progress.left() > 0 {
+        while self.progress.remaining() > 0 {
             if let Source::Origin(stream) = &mut self.source {
                 return stream.next().await;
             }
             // Boxed, as are all rare steps, so that each response does not carry their state.
             let step = match self.step().await {
                 ReadStep::Bytes(last)
-                    if self.slices.is_some() && last.len() as u64 == self.progress.left() =>
+                    if self.slices.is_some() && last.len() as u64 == self.progress.remaining() =>
                 {
-                    Box::pin(self.await_verdict(last)).await
+                    Box::pin(self.wait_for_digest_check(last)).await
                 }
                 step => step,
             };
@@ -202,14 +202,14 @@ impl DeliveryReader {
                 ReadStep::End if !self.progress.has_known_end() => break,
                 // The end of a slice.
                 ReadStep::End => self.source = Source::None,
-                ReadStep::Lost => Box::pin(self.leave_lost_source()).await?,
+                ReadStep::Lost => Box::pin(self.fall_back_to_origin()).await?,
                 ReadStep::Failed(error) => return Err(error),
             }
         }
         Ok(None)
     }
 
-    async fn leave_lost_source(&mut self) -> Result<(), OriginError> {
+    async fn fall_back_to_origin(&mut self) -> Result<(), OriginError> {
         if std::mem::take(&mut self.lacks_checksum) {
             self.progress.checksum = self.checksum_of_stored().await;
         }
@@ -224,14 +224,14 @@ impl DeliveryReader {
     }
 
     /// Holds back `last`, the final bytes of the range, until any pending digest check of the body ends. Fails on a mismatch.
-    async fn await_verdict(&mut self, last: Bytes) -> ReadStep {
+    async fn wait_for_digest_check(&mut self, last: Bytes) -> ReadStep {
         let Some(slices) = &self.slices else { return ReadStep::Bytes(last) };
         let delivered_sum = || {
             let mut checksum = self.progress.checksum.clone()?;
             checksum.update(&last);
             Some(checksum.finalize())
         };
-        match slices.verdict().await {
+        match slices.wait_for_digest_check().await {
             None => ReadStep::Bytes(last),
             Some(DigestCheck::Right(checksum)) if delivered_sum() == Some(checksum) => {
                 ReadStep::Bytes(last)
@@ -271,7 +271,7 @@ impl DeliveryReader {
         let fallback = self.fallback.clone();
         let progress = self.progress.clone();
         let hasher = fallback.hasher().filter(|_| self.has_digest);
-        let stream = OriginStream::taking_over(fallback, progress, hasher, on_outage).await?;
+        let stream = OriginStream::resume_from(fallback, progress, hasher, on_outage).await?;
         self.source = Source::Origin(Box::new(stream));
         self.cached = None;
         self.slices = None;
@@ -319,9 +319,12 @@ impl DeliveryReader {
                 if wanted.is_empty() {
                     return ReadStep::End;
                 }
-                let way =
-                    BodyWay::of(object, &self.fallback.request, self.progress.checksum.is_some());
-                let ready = way.now(object, &wanted);
+                let way = BodyWay::choose(
+                    object,
+                    &self.fallback.request,
+                    self.progress.checksum.is_some(),
+                );
+                let ready = way.try_read(object, &wanted);
                 let end = match &ready {
                     Some(bytes) => wanted.start + bytes.len() as u64,
                     None => object.window_at(wanted.start).end,
@@ -363,7 +366,7 @@ impl DeliveryReader {
                     } else {
                         // The slower readers might never get these bytes again. So this one leaves if the origin repeats them, and
                         // otherwise keeps their pace.
-                        *wait_left = RETRY_PAUSE;
+                        *wait_left = RETRY_DELAY;
                         let resumed = Box::pin(self.resume(OnOutage::GiveUp)).await;
                         if let (Err(OriginError::Replaced), Source::Shared { wait_left, .. }) =
                             (resumed, &mut self.source)
@@ -379,12 +382,12 @@ impl DeliveryReader {
                 if matches!(next, Next::End) {
                     return ReadStep::End;
                 }
-                if body.is_refused() {
+                if body.is_invalid() {
                     return ReadStep::Failed(OriginError::Refused(
                         "the shared transfer was ended".into(),
                     ));
                 }
-                if let Some(object) = Box::pin(body.object()).await {
+                if let Some(object) = Box::pin(body.open_when_stored()).await {
                     if self.has_digest && self.slices.is_none() {
                         self.progress.checksum = None;
                     }

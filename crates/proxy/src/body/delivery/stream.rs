@@ -22,19 +22,19 @@ impl Delivery {
         Self { bytes: Box::pin(read(reader)), len }
     }
 
-    pub(crate) fn passing(origin: OriginStream, len: Option<u64>) -> Self {
+    pub(crate) fn from_origin(origin: OriginStream, len: Option<u64>) -> Self {
         let bytes = stream::try_unfold(Box::new(origin), |mut origin| async move {
             Ok(origin.next().await?.map(|bytes| (bytes, origin)))
         });
         Self { bytes: Box::pin(bytes), len }
     }
 
-    pub(crate) fn of(bytes: Bytes) -> Self {
+    pub(crate) fn from_bytes(bytes: Bytes) -> Self {
         Self { len: Some(bytes.len() as u64), bytes: Box::pin(stream::iter([Ok(bytes)])) }
     }
 
     /// Wraps any stream of bytes. `len` is the total length, if known.
-    pub(crate) fn of_stream(
+    pub(crate) fn from_stream(
         bytes: impl Stream<Item = Result<Bytes, ProxyError>> + Send + 'static,
         len: Option<u64>,
     ) -> Self {

@@ -22,7 +22,7 @@ pub(super) enum BodyWay {
 }
 
 impl BodyWay {
-    pub(super) fn of(object: &Object, request: &ProxyRequest, has_checksum: bool) -> Self {
+    pub(super) fn choose(object: &Object, request: &ProxyRequest, has_checksum: bool) -> Self {
         if !request.client.takes_mapped {
             Self::Copied
         } else if object.is_framed() {
@@ -36,7 +36,7 @@ impl BodyWay {
     }
 
     /// Returns the first chunk of `wanted` if it is available without waiting or copying.
-    pub(super) fn now(self, object: &Object, wanted: &Range<u64>) -> Option<Bytes> {
+    pub(super) fn try_read(self, object: &Object, wanted: &Range<u64>) -> Option<Bytes> {
         match self {
             Self::Framed => object.next_bytes_now(wanted),
             Self::Mapped => {

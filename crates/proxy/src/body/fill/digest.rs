@@ -21,7 +21,7 @@ use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
 use crate::store::timed::DISK_TIMEOUT;
-use crate::store::verified::covers;
+use crate::store::verified::is_slice_verified;
 
 /// Bytes that are read from the disk and hashed at a time.
 const STEP_BYTES: u64 = 1 << 20;
@@ -29,7 +29,7 @@ const STEP_BYTES: u64 = 1 << 20;
 /// The running digest and CRC of a body. The digest is skipped (`None`) while copying slices that another member has already verified.
 type Sums = Box<(Option<Box<Hasher>>, Digest)>;
 
-pub(super) fn is_promised(request: &ProxyRequest, body: &SlicedBody) -> bool {
+pub(super) fn is_expected(request: &ProxyRequest, body: &SlicedBody) -> bool {
     request.hasher(body.head.headers(), Some(body.len)).is_some()
 }
 
@@ -43,13 +43,13 @@ pub(super) fn is_due(
 ) -> bool {
     let body = &fill.body;
     let schedule = &state.schedule;
-    let is_there = |index| match schedule.known(index) {
+    let is_there = |index| match schedule.known_state(index) {
         Some(state) => !matches!(state, SliceState::Missing | SliceState::Failed),
-        None => bodies.store.may_hold(&body.key(index)),
+        None => bodies.store.may_hold(&body.slice_key(index)),
     };
-    is_promised(request, body)
+    is_expected(request, body)
         && (schedule.interests.values().any(|interest| interest.is_whole)
-            || !state.fetched.is_empty() && (0..body.count()).rev().all(is_there))
+            || !state.fetched.is_empty() && (0..body.slice_count()).rev().all(is_there))
 }
 
 /// Hashes the body and publishes the result to its readers. Removes the body if the digest does not match.
@@ -68,12 +68,12 @@ pub(super) async fn check(
             DigestCheck::Right(sums.1.finalize())
         }
         Some(_) => {
-            bodies.store.remove_wrong(&fill.body).await;
+            bodies.store.remove_corrupt(&fill.body).await;
             DigestCheck::Wrong
         }
         None => DigestCheck::GivenUp,
     };
-    fill.change(|state| state.check = verdict);
+    fill.update(|state| state.check = verdict);
 }
 
 /// Hashes all slices in order, or returns `None` if one cannot be read. The second value is the time (Unix milliseconds) when the newest
@@ -87,13 +87,14 @@ async fn hash(
     let store = bodies.store.uncounted();
     let mut unused = Some(request.hasher(body.head.headers(), Some(body.len))?);
     let is_copy = bodies.origins.has_other_owner(request);
-    let mut sums = hashing(unused.take_if(|_| !is_copy));
+    let mut sums = new_background_hasher(unused.take_if(|_| !is_copy));
     let mut newest_ms = Some(0);
     let mut index = 0;
-    while index < body.count() {
-        let (kept, object) = hold(bodies, &store, fill, index).await?;
-        if unused.is_some() && !object.as_ref().is_some_and(|slice| covers(body, slice)) {
-            sums = hashing(unused.take());
+    while index < body.slice_count() {
+        let (kept, object) = wait_for_slice(bodies, &store, fill, index).await?;
+        if unused.is_some() && !object.as_ref().is_some_and(|slice| is_slice_verified(body, slice))
+        {
+            sums = new_background_hasher(unused.take());
             index = 0;
         } else {
             newest_ms =
@@ -105,12 +106,12 @@ async fn hash(
             added.ok_or_log("a slice cannot be hashed, so its body stays unverified")?;
             index += 1;
         }
-        fill.change(|state| state.check = DigestCheck::At(index));
+        fill.update(|state| state.check = DigestCheck::At(index));
     }
     Some((sums.finish().await.ok_or_log("a sliced body cannot be hashed")?, newest_ms))
 }
 
-fn hashing(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {
+fn new_background_hasher(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {
     let add = |sums: &mut Sums, bytes: &[u8]| {
         if let Some(hasher) = &mut sums.0 {
             hasher.update(bytes);
@@ -121,21 +122,22 @@ fn hashing(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {
 }
 
 /// Waits for slice `index` and returns handles to its bytes. An evicted slice is fetched once more if a reader still needs it.
-async fn hold(
+async fn wait_for_slice(
     bodies: &BodyService,
     store: &ResponseStore,
     fill: &SliceFill,
     index: u64,
 ) -> Option<Held> {
     for _ in 0..2 {
-        let (kept, object) = fill.until(|state| arrived(bodies, fill, state, index)).await?;
+        let (kept, object) =
+            fill.wait_until(|state| try_get_slice(bodies, fill, state, index)).await?;
         if kept.is_some() || object.is_some() {
             return Some((kept, object));
         }
         if let Some(object) = store.open_slice(&fill.body, index).await {
             return Some((None, Some(object)));
         }
-        fill.change(|state| state.note_lost(index));
+        fill.update(|state| state.note_lost(index));
     }
     None
 }
@@ -146,7 +148,7 @@ type Held = (Option<Arc<SharedBody>>, Option<Object>);
 /// Returns the handles to slice `index`, or `None` if the caller must keep waiting. Both handles are absent if the download does not hold
 /// the slice.
 #[expect(clippy::option_option, reason = "the outer one ends a wait")]
-fn arrived(
+fn try_get_slice(
     bodies: &BodyService,
     fill: &SliceFill,
     state: &FillState,
@@ -160,10 +162,10 @@ fn arrived(
     }
     let is_wanted =
         state.schedule.interests.values().any(|interest| interest.slices.contains(&index));
-    match state.schedule.known(index) {
+    match state.schedule.known_state(index) {
         Some(SliceState::Requested | SliceState::Arriving) => None,
         Some(SliceState::Missing | SliceState::Failed) if is_wanted => None,
-        None if is_wanted && !bodies.store.may_hold(&fill.body.key(index)) => None,
+        None if is_wanted && !bodies.store.may_hold(&fill.body.slice_key(index)) => None,
         _ => Some(Some((None, None))),
     }
 }

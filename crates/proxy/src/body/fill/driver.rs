@@ -38,13 +38,13 @@ pub(super) async fn drive(
         let passed = driver.step(&mut fill.state.lock());
         if fill.transient.is_some() && !passed.is_empty() {
             driver.bodies.store.discard_slices(&fill.body, passed.iter().copied()).await;
-            fill.change(|state| {
+            fill.update(|state| {
                 for index in passed {
                     state.note_lost(index);
                 }
             });
         }
-        if driver.leave_table() {
+        if driver.unregister_if_idle() {
             break;
         }
         drop(timeout(TICK, changed).await);
@@ -54,7 +54,7 @@ pub(super) async fn drive(
         store.remove_sliced(&fill.body).await;
     } else if driver.has_fetched && store.is_orphan(&fill.body).await {
         // No request finds the slices that were stored after a purge.
-        store.discard_slices(&fill.body, 0..fill.body.count()).await;
+        store.discard_slices(&fill.body, 0..fill.body.slice_count()).await;
     }
 }
 
@@ -64,31 +64,35 @@ impl Driver {
     fn step(&mut self, state: &mut FillState) -> BTreeSet<u64> {
         let now = Instant::now();
         let body = &self.fill.body;
-        state.schedule.survey(|index| self.bodies.store.may_hold(&body.key(index)));
+        state
+            .schedule
+            .scan_stored_slices(|index| self.bodies.store.may_hold(&body.slice_key(index)));
         state.requesters.retain(|reader, _| state.schedule.interests.contains_key(reader));
         self.has_fetched |= !state.fetched.is_empty();
         self.watch_speed(state, now);
-        let share = self.bodies.fills.share(self.counted);
+        let share = self.bodies.fills.prefetch_limit(self.counted);
         for (index, reader) in state.schedule.next_requests(now, share) {
             // The oldest request knows where the origin redirects to. One with a signature cannot ask for a slice.
             let requester = state.requesters.get(&reader);
             let oldest = state.requesters.values().next();
             let is_alike = |(other, _): &&(Arc<ProxyRequest>, _)| {
-                requester.is_none_or(|(of_reader, _)| of_reader.asks_like(other))
+                requester.is_none_or(|(of_reader, _)| of_reader.is_equivalent_to(other))
             };
             if let Some((request, thread)) = oldest.filter(is_alike).or(requester) {
                 let job = SliceJob::new(&self.bodies, request, &self.fill);
-                thread.spawn(Box::pin(job.range(index, None)));
+                thread.spawn(Box::pin(job.download_slice(index, None)));
             } else {
                 state.schedule.end_request();
                 state.schedule.fail(index, SliceFailure::Unavailable, now);
             }
         }
-        if state.schedule.take_news() {
+        if state.schedule.take_changed() {
             self.fill.changed.notify_waiters();
         }
-        let active = state.schedule.active();
-        self.bodies.fills.count(std::mem::replace(&mut self.counted, active), active);
+        let active = state.schedule.active_requests();
+        self.bodies
+            .fills
+            .update_request_count(std::mem::replace(&mut self.counted, active), active);
         if state.check == DigestCheck::NotBegun
             && digest::is_due(&self.bodies, &self.cause, &self.fill, state)
         {
@@ -106,7 +110,7 @@ impl Driver {
         let mut responses = 0;
         for slice in fetched.values_mut() {
             let Some(began) = slice.began else { continue };
-            let arrived = slice.body.arrived();
+            let arrived = slice.body.received_bytes();
             received += arrived;
             responses += 1;
             let share = arrived as f64 / slice.body.len.unwrap_or(1) as f64;
@@ -127,7 +131,7 @@ impl Driver {
         let clients = schedule.interests.values().filter(|interest| !interest.is_background);
         let mut places: Vec<_> = clients.map(|interest| interest.slices.clone()).collect();
         if let DigestCheck::At(index) = *check {
-            places.push(index..body.count());
+            places.push(index..body.slice_count());
         }
         let mut passed = BTreeSet::new();
         fetched.retain(|index, slice| {
@@ -145,10 +149,10 @@ impl Driver {
     }
 
     /// Removes the download from the `FillTable` if it is idle, and returns whether it did. A later reader starts a new download.
-    fn leave_table(&self) -> bool {
+    fn unregister_if_idle(&self) -> bool {
         let is_idle = |state: &FillState| {
             state.schedule.interests.is_empty()
-                && state.schedule.running() == 0
+                && state.schedule.running_requests() == 0
                 && !state.schedule.has_stream()
                 && state.fetched.is_empty()
                 && !matches!(state.check, DigestCheck::At(_))
@@ -163,7 +167,7 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.bodies.fills.count(self.counted, 0);
+        self.bodies.fills.update_request_count(self.counted, 0);
         // The task may have ended with its thread.
         self.bodies.fills.fills.lock().retain(|_, fill| !Arc::ptr_eq(fill, &self.fill));
     }

@@ -18,14 +18,14 @@ use crate::store::stored_response::SlicedBody;
 use crate::store::transient::TransientBody;
 
 /// Maximum number of slices that are fetched ahead of a reader.
-const WINDOW: u64 = 32;
+const MAX_READ_AHEAD_SLICES: u64 = 32;
 /// Maximum number of downloaded slices that stay pinned in the cache ahead of a reader.
 const MAX_PINNED: u64 = 128;
-/// Limits the read-ahead for a body that is too large to cache to `(capacity - reserved bytes) / TRANSIENT_PART`.
-const TRANSIENT_PART: u64 = 8;
+/// Limits the read-ahead for a body that is too large to cache to `(capacity - reserved bytes) / TRANSIENT_SPACE_DIVISOR`.
+const TRANSIENT_SPACE_DIVISOR: u64 = 8;
 const MIN_TRANSIENT_WINDOW: u64 = 2;
 /// Maximum number of ranges per body that continue downloading after their clients have disconnected.
-const MAX_BACKGROUND: usize = 64;
+const MAX_BACKGROUND_RANGES: usize = 64;
 
 /// A reader's registration with a [`SliceFill`]. While it exists, the slices that the reader still needs are downloaded.
 #[derive(Debug)]
@@ -48,10 +48,10 @@ pub(crate) fn begin(
     response: Option<OriginResponse>,
     transient: Option<TransientBody>,
 ) -> FillEnrolment {
-    let slices = body.indices(&bytes);
-    let is_whole = slices == (0..body.count()) && bytes.end - bytes.start == body.len;
+    let slices = body.slice_indices(&bytes);
+    let is_whole = slices == (0..body.slice_count()) && bytes.end - bytes.start == body.len;
     // In one step, so that the driver does not request the slice of the response again.
-    let mut enrolment = FillEnrolment::with(
+    let mut enrolment = FillEnrolment::register_with(
         bodies,
         request,
         body,
@@ -75,9 +75,9 @@ pub(crate) fn begin(
     if let Some(response) = response {
         let job = request::SliceJob::new(bodies, request, &enrolment.fill);
         if is_stream {
-            tokio::spawn(Box::pin(job.stream(response)));
+            tokio::spawn(Box::pin(job.download_whole(response)));
         } else {
-            tokio::spawn(Box::pin(job.range(slices.start, Some(response))));
+            tokio::spawn(Box::pin(job.download_slice(slices.start, Some(response))));
         }
     }
     enrolment
@@ -99,14 +99,14 @@ impl FillEnrolment {
             // The limit falls while a disk is away, which must not erase a kept body.
             !is_admitted
                 && !bodies.store.is_kept(&body.head_key)
-                && (body.len > bodies.max_object(request, Some(body.len))
+                && (body.len > bodies.max_object_bytes(request, Some(body.len))
                     || is_whole && !has_room_for_rest(&bodies.store, request, body))
         };
         let transient = || is_transient().then(|| bodies.store.transient.add(body.slices));
-        Self::with(bodies, request, body, slices, is_whole, transient, |_| ()).0
+        Self::register_with(bodies, request, body, slices, is_whole, transient, |_| ()).0
     }
 
-    fn with<T>(
+    fn register_with<T>(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
         body: &SlicedBody,
@@ -121,7 +121,7 @@ impl FillEnrolment {
             tokio::spawn(Box::pin(driver::drive(bodies.clone(), request.clone(), fill.clone())));
             fill
         });
-        let (number, prepared) = fill.change(|state| {
+        let (number, prepared) = fill.update(|state| {
             let number = state.next_reader;
             state.next_reader += 1;
             state.schedule.interests.insert(number, ReaderInterest::new(slices, is_whole));
@@ -138,7 +138,7 @@ impl FillEnrolment {
 
     /// Records that the reader no longer needs the slices before `index`.
     pub(super) fn move_to(&self, index: u64) {
-        self.fill.change(|state| {
+        self.fill.update(|state| {
             if let Some(interest) = state.schedule.interests.get_mut(&self.number) {
                 interest.slices.start = index;
             }
@@ -149,7 +149,7 @@ impl FillEnrolment {
 impl Drop for FillEnrolment {
     fn drop(&mut self) {
         let goes_on = self.outlives_reader && self.fill.transient.is_none();
-        self.fill.change(|state| {
+        self.fill.update(|state| {
             let interests = &mut state.schedule.interests;
             let Some(interest) = interests.remove(&self.number) else { return };
             let covers = |other: &ReaderInterest| {
@@ -159,7 +159,8 @@ impl Drop for FillEnrolment {
             };
             if goes_on
                 && !interests.values().any(covers)
-                && interests.values().filter(|other| other.is_background).count() < MAX_BACKGROUND
+                && interests.values().filter(|other| other.is_background).count()
+                    < MAX_BACKGROUND_RANGES
             {
                 interests.insert(self.number, ReaderInterest { is_background: true, ..interest });
             }
@@ -169,8 +170,8 @@ impl Drop for FillEnrolment {
 
 /// Whether the cache has room for the missing slices of `body`. The headers can still be cached after most slices were evicted.
 fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
-    let missing = (0..body.count()).filter(|index| !store.may_hold(&body.key(*index)));
-    let bytes = missing.map(|index| body.bytes(index)).map(|bytes| bytes.end - bytes.start);
+    let missing = (0..body.slice_count()).filter(|index| !store.may_hold(&body.slice_key(*index)));
+    let bytes = missing.map(|index| body.slice_range(index)).map(|bytes| bytes.end - bytes.start);
     !store.needs_admission(request, body.len) || {
         let rest: u64 = bytes.sum();
         store.admits(request, rest, body.len - rest)
@@ -180,13 +181,13 @@ fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &Slice
 /// Whether the cache has enough unreserved space to buffer the slices of a body that is shared but not retained. Otherwise each slice would
 /// wait for space.
 pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
-    let needed = transient_reach(MIN_TRANSIENT_WINDOW) * store.slice_len();
+    let needed = transient_pin_count(MIN_TRANSIENT_WINDOW) * store.slice_len();
     !store.has_keeps() || needed <= store.unkept_capacity()
 }
 
 /// Returns how many slices to pin for a body that is shared but not retained: about twice the read-ahead `window`, to allow for slower
 /// readers.
-fn transient_reach(window: u64) -> u64 {
+fn transient_pin_count(window: u64) -> u64 {
     2 * window + 1
 }
 
@@ -198,9 +199,10 @@ fn new_fill(
 ) -> SliceFill {
     let window = if transient.is_some() {
         let room = bodies.store.capacity().saturating_sub(bodies.store.kept_bytes());
-        (room / TRANSIENT_PART / body.slices.len).clamp(MIN_TRANSIENT_WINDOW, WINDOW)
+        (room / TRANSIENT_SPACE_DIVISOR / body.slices.len)
+            .clamp(MIN_TRANSIENT_WINDOW, MAX_READ_AHEAD_SLICES)
     } else {
-        WINDOW
+        MAX_READ_AHEAD_SLICES
     };
     let state = FillState {
         schedule: SliceSchedule::new(bodies.fills.connections_for(request), window),
@@ -211,7 +213,7 @@ fn new_fill(
         check: DigestCheck::NotBegun,
         has_unhashed_slice: false,
     };
-    let reach = if transient.is_some() { transient_reach(window) } else { MAX_PINNED };
+    let reach = if transient.is_some() { transient_pin_count(window) } else { MAX_PINNED };
     SliceFill {
         body: body.clone(),
         transient,

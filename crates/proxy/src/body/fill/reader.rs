@@ -20,19 +20,19 @@ use crate::shared::transfer::schedule::SliceState;
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
-use crate::store::verified::covers;
+use crate::store::verified::is_slice_verified;
 
 /// Maximum number of attempts to fetch and open a slice that keeps being evicted.
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 /// Maximum number of slices pinned ahead of a reader (64 GiB at the usual slice size), so that a purge or eviction cannot abort the
 /// download. Also limits how many slices are looked up to decide whether a response is a hit.
-const MAX_AHEAD: usize = 8192;
+const MAX_PINNED_AHEAD: usize = 8192;
 /// Maximum number of slices pinned in one batch. Each pin may need a disk read.
-const PINNED_AT_ONCE: usize = 128;
+const PIN_BATCH_SLICES: usize = 128;
 /// Timeout for the origin to confirm that a partly stored body is still current, before the stored slices are sent.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the last bytes of a range wait for the digest check of the whole body. Some clients give up after ten seconds.
-pub(crate) const RANGE_VERDICT_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const RANGE_DIGEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum length of a range that is requested from the origin separately, instead of waiting for its slice to download. A range that ends
 /// within this many bytes of the slice's start always waits.
 pub(crate) const SHORT_RANGE_BYTES: u64 = 1 << 20;
@@ -82,7 +82,7 @@ impl SliceReader {
         Self {
             bodies: bodies.clone(),
             request: request.clone(),
-            rest: body.indices(range),
+            rest: body.slice_indices(range),
             is_whole: *range == (0..body.len),
             body,
             trusts_head: false,
@@ -105,13 +105,13 @@ impl SliceReader {
         }
         self.found_fill.clone_from(&running);
         let has_gap = self.pin_ahead().await;
-        let unpinned = self.rest.clone().skip(self.pinned.len()).take(MAX_AHEAD);
+        let unpinned = self.rest.clone().skip(self.pinned.len()).take(MAX_PINNED_AHEAD);
         let is_missing = |index: &u64| {
             has_gap && *index == self.rest.start + self.pinned.len() as u64
-                || !self.bodies.store.may_hold(&self.body.key(*index))
+                || !self.bodies.store.may_hold(&self.body.slice_key(*index))
         };
         let missing: Vec<u64> = unpinned.filter(is_missing).collect();
-        let has_digest = self.is_whole && digest::is_promised(&self.request, &self.body);
+        let has_digest = self.is_whole && digest::is_expected(&self.request, &self.body);
         self.trusts_head = has_digest && missing.is_empty() && self.is_verified().await;
         let Some(&first) = missing.first() else {
             if has_digest && !self.trusts_head {
@@ -130,10 +130,11 @@ impl SliceReader {
                     missing
                         .iter()
                         .copied()
-                        .find(|index| wanted.contains(&state.schedule.known(*index)))
+                        .find(|index| wanted.contains(&state.schedule.known_state(*index)))
                 };
                 let unasked = with(&[None, Some(SliceState::Missing), Some(SliceState::Failed)]);
-                let arrived = state.fetched.get(&first).map_or(0, |slice| slice.body.arrived());
+                let arrived =
+                    state.fetched.get(&first).map_or(0, |slice| slice.body.received_bytes());
                 (
                     unasked,
                     with(&[Some(SliceState::Requested)]),
@@ -141,7 +142,7 @@ impl SliceReader {
                     arrived,
                 )
             });
-        let is_far = range.end - self.body.bytes(first).start > arrived + SHORT_RANGE_BYTES;
+        let is_far = range.end - self.body.slice_range(first).start > arrived + SHORT_RANGE_BYTES;
         // The start of a long range of a striped body, which each reader of a herd would get from the origin.
         let goes_on = self.request.stripe.is_slice()
             && range.end.is_multiple_of(self.body.slices.len)
@@ -157,7 +158,7 @@ impl SliceReader {
             && !has_asked
             && !has_stream
         {
-            self.confirm(index).await?;
+            self.confirm_version(index).await?;
         }
         let is_joined = unasked.is_none() || has_stream && self.is_whole;
         Some(if is_joined && !has_asked { SliceSource::Joined } else { SliceSource::Origin })
@@ -171,14 +172,14 @@ impl SliceReader {
             bodies.filter(|body| body.has_ended()).cloned().collect()
         };
         for body in ended {
-            body.is_stored().await;
+            body.wait_until_stored().await;
         }
     }
 
     /// Pins the next slices. Returns `true` if it stopped at a slice that is not stored.
     async fn pin_ahead(&mut self) -> bool {
-        let unpinned = self.rest.clone().take(MAX_AHEAD).skip(self.pinned.len());
-        for index in unpinned.take(PINNED_AT_ONCE) {
+        let unpinned = self.rest.clone().take(MAX_PINNED_AHEAD).skip(self.pinned.len());
+        for index in unpinned.take(PIN_BATCH_SLICES) {
             let pinned = self.store().pin_slice(&self.body, index).await;
             match pinned {
                 Some(object) => self.pinned.push_back(object),
@@ -191,16 +192,16 @@ impl SliceReader {
     async fn is_verified(&self) -> bool {
         for index in self.rest.clone().skip(self.pinned.len()) {
             let slice = self.bodies.store.pin_slice(&self.body, index).await;
-            if !slice.is_some_and(|slice| covers(&self.body, &slice)) {
+            if !slice.is_some_and(|slice| is_slice_verified(&self.body, &slice)) {
                 return false;
             }
         }
-        self.pinned.iter().all(|slice| covers(&self.body, slice))
+        self.pinned.iter().all(|slice| is_slice_verified(&self.body, slice))
     }
 
     /// Fetches a missing slice to learn whether the origin still has this version. `None` if the origin's ranges are
     /// unusable or the disk is stalled.
-    async fn confirm(&self, index: u64) -> Option<()> {
+    async fn confirm_version(&self, index: u64) -> Option<()> {
         let probe =
             FillEnrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
         let opened = timeout(CONFIRM_TIMEOUT, self.fetch(&probe.fill, index)).await;
@@ -235,7 +236,7 @@ impl SliceReader {
     /// Whether the reader must wait for the body's digest check before it finishes. True when reading a whole body that has a digest and is
     /// not verified yet.
     pub(crate) fn awaits_digest(&self) -> bool {
-        self.is_whole && !self.trusts_head && digest::is_promised(&self.request, &self.body)
+        self.is_whole && !self.trusts_head && digest::is_expected(&self.request, &self.body)
     }
 
     /// Opens the slice that contains `offset`, and returns it with its start offset. `None` if the slice is unavailable.
@@ -244,14 +245,14 @@ impl SliceReader {
         self.rest.start = index;
         let stored = match self.pinned.pop_front() {
             Some(object) if !object.is_revoked() => {
-                self.bodies.store.is_sound(&object).await.then_some(object)
+                self.bodies.store.is_intact(&object).await.then_some(object)
             }
             None if self.enrolment.is_some() => None,
             _ => self.store().open_slice(&self.body, index).await,
         };
         // A slice that was fetched again since the check is not covered by it.
         if (self.trusts_head || self.request.needs_verified)
-            && !stored.as_ref().is_some_and(|slice| covers(&self.body, slice))
+            && !stored.as_ref().is_some_and(|slice| is_slice_verified(&self.body, slice))
         {
             return None;
         }
@@ -265,7 +266,7 @@ impl SliceReader {
                 (!matches!(state.check, DigestCheck::At(at) if at + fill.window < index))
                     .then_some(())
             };
-            timeout(self.request.route.settings.response_timeout, fill.until(is_near))
+            timeout(self.request.route.settings.response_timeout, fill.wait_until(is_near))
                 .await
                 .ok_or_log("the digest check does not keep up with a reader")?;
         }
@@ -284,23 +285,23 @@ impl SliceReader {
         if !self.pinned.is_empty() {
             self.pin_ahead().await;
         }
-        Some((slice, self.body.bytes(index).start))
+        Some((slice, self.body.slice_range(index).start))
     }
 
     /// Waits for `fill` to provide slice `index`, for which the reader must be registered. Returns `None` if the download fails.
     async fn fetch(&self, fill: &SliceFill, index: u64) -> Option<OpenSlice> {
         // An earlier failure may have been for another reader, or long ago.
         let mut outdated = SliceState::Failed;
-        for _ in 0..TRIES {
-            fill.change(|state| {
-                if state.schedule.known(index) == Some(outdated)
+        for _ in 0..MAX_ATTEMPTS {
+            fill.update(|state| {
+                if state.schedule.known_state(index) == Some(outdated)
                     && !state.fetched.contains_key(&index)
                 {
                     state.schedule.set(index, SliceState::Missing);
                 }
             });
-            let found = fill.until(|state| {
-                match (state.fetched.get(&index), state.schedule.known(index)) {
+            let found = fill.wait_until(|state| {
+                match (state.fetched.get(&index), state.schedule.known_state(index)) {
                     (Some(slice), _) => Some(Ok(match &slice.object {
                         Some(object) if slice.kept.is_none() => OpenSlice::Stored(object.clone()),
                         _ => OpenSlice::Arriving(slice.body.clone()),
@@ -325,7 +326,7 @@ impl SliceReader {
 
     /// Waits for the result of the body's digest check, if one is running. Call it before sending the last bytes of the range. `None` means
     /// that the reader can finish without a result.
-    pub(crate) async fn verdict(&self) -> Option<DigestCheck> {
+    pub(crate) async fn wait_for_digest_check(&self) -> Option<DigestCheck> {
         let fill = self
             .enrolment
             .as_ref()
@@ -335,24 +336,25 @@ impl SliceReader {
             |check: DigestCheck| !matches!(check, DigestCheck::NotBegun | DigestCheck::At(_));
         if self.awaits_digest() {
             self.bodies.store.hurry();
-            let verdict = fill.until(|state| Some(state.check).filter(|check| is_over(*check)));
+            let verdict =
+                fill.wait_until(|state| Some(state.check).filter(|check| is_over(*check)));
             let verdict = timeout(self.request.route.settings.stall_timeout, verdict).await;
             return Some(verdict.unwrap_or(DigestCheck::GivenUp));
         }
         // A client that puts the body together from ranges must not get the last of them, if they are wrong together.
-        let verdict = fill.until(|state| {
-            let is_coming = |index| match state.schedule.known(index) {
+        let verdict = fill.wait_until(|state| {
+            let is_coming = |index| match state.schedule.known_state(index) {
                 Some(state) => matches!(state, SliceState::Arriving | SliceState::Complete),
-                None => self.bodies.store.may_hold(&self.body.key(index)),
+                None => self.bodies.store.may_hold(&self.body.slice_key(index)),
             };
             let is_awaited = !is_over(state.check)
                 && state.fetched.values().all(|slice| slice.body.has_ended())
                 && (state.check != DigestCheck::NotBegun
                     || digest::is_due(&self.bodies, &self.request, fill, state))
-                && (0..self.body.count()).rev().all(is_coming);
+                && (0..self.body.slice_count()).rev().all(is_coming);
             (!is_awaited).then_some(state.check)
         });
-        timeout(RANGE_VERDICT_TIMEOUT, verdict)
+        timeout(RANGE_DIGEST_TIMEOUT, verdict)
             .await
             .ok()
             .filter(|check| *check == DigestCheck::Wrong)

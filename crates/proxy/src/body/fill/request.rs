@@ -15,7 +15,7 @@ use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::origin::verdict::AnswerVerdict;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::parsed;
+use crate::request::mirrored::parse_header;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::CollapseRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FetchedSlice, SliceFill};
@@ -24,12 +24,12 @@ use crate::shared::transfer::shared_body::SharedBody;
 use crate::upstream::StatusClass;
 
 /// The pause after the origin throttles a request without saying how long to wait.
-const DEFAULT_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_mins(5);
+const DEFAULT_THROTTLE_DELAY: Duration = Duration::from_secs(1);
+const MAX_THROTTLE_DELAY: Duration = Duration::from_mins(5);
 /// The minimum wait for a response head before a second request is sent in parallel.
-const LATE_HEAD: Duration = Duration::from_secs(4);
+const MIN_HEDGE_DELAY: Duration = Duration::from_secs(4);
 /// A downloaded slice stays in memory if a reader is at most this many slices behind it.
-const MAX_KEPT_DISTANCE: u64 = 8;
+const MAX_IN_MEMORY_DISTANCE: u64 = 8;
 
 /// Downloads slices for a [`SliceFill`], using the URL and headers of one reader's request.
 #[derive(Clone)]
@@ -49,33 +49,33 @@ impl SliceJob {
     }
 
     /// Splits a whole-body `response` into slices and stores them in order, until a slice fails or the download schedule ends the stream.
-    pub(super) async fn stream(self, response: OriginResponse) {
-        let mut stream = OriginStream::slices(self.fallback(), response, 0..self.fill.body.len);
+    pub(super) async fn download_whole(self, response: OriginResponse) {
+        let mut stream = OriginStream::for_slices(self.fallback(), response, 0..self.fill.body.len);
         loop {
-            let turn = self.fill.until(|state| {
-                Some(state.schedule.stream_turn()).filter(|turn| *turn != StreamTurn::Wait)
+            let turn = self.fill.wait_until(|state| {
+                Some(state.schedule.next_stream_turn()).filter(|turn| *turn != StreamTurn::Wait)
             });
             let StreamTurn::Take(index) = turn.await else { break };
-            stream.skip_to(self.fill.body.bytes(index).start);
-            let memory = self.memory(index).await;
+            stream.skip_to(self.fill.body.slice_range(index).start);
+            let memory = self.reserve_memory(index).await;
             match self.receive(index, stream, memory, false).await {
                 Some(rest) => stream = rest,
                 None => break,
             }
         }
-        self.fill.change(|state| state.schedule.end_stream());
+        self.fill.update(|state| state.schedule.end_stream());
     }
 
     /// Downloads slice `index`, from `response` if given. The caller must already have registered the request with the schedule.
-    pub(super) async fn range(self, index: u64, response: Option<OriginResponse>) {
+    pub(super) async fn download_slice(self, index: u64, response: Option<OriginResponse>) {
         let fetched = self.fetch(index, response).await;
-        self.fill.change(|state| {
+        self.fill.update(|state| {
             state.schedule.end_request();
             if let Err(failure) = fetched {
                 state.schedule.fail(index, failure, Instant::now());
             }
         });
-        let accepted = self.fill.state.lock().schedule.accepted();
+        let accepted = self.fill.state.lock().schedule.tolerated_concurrency();
         if let (Err(SliceFailure::Throttled(_) | SliceFailure::Overloaded(_)), Some(accepted)) =
             (fetched, accepted)
         {
@@ -88,67 +88,67 @@ impl SliceJob {
         index: u64,
         response: Option<OriginResponse>,
     ) -> Result<(), SliceFailure> {
-        let bytes = self.fill.body.bytes(index);
+        let bytes = self.fill.body.slice_range(index);
         // Before the origin is asked, because its response would be useless without it.
-        let memory = self.memory(index).await.ok_or(SliceFailure::Unavailable)?;
+        let memory = self.reserve_memory(index).await.ok_or(SliceFailure::Unavailable)?;
         let response = match response {
             Some(response) => response,
-            None => self.ask_in_time(index).await?,
+            None => self.request_slice_hedged(index).await?,
         };
-        if self.fill.change(|state| state.schedule.claim(index)) {
-            let stream = OriginStream::slices(self.fallback(), response, bytes);
+        if self.fill.update(|state| state.schedule.claim(index)) {
+            let stream = OriginStream::for_slices(self.fallback(), response, bytes);
             self.receive(index, stream, Some(memory), true).await;
         }
         Ok(())
     }
 
     /// Requests a slice, and sends a second request if the response head is unusually late. The first answer wins.
-    async fn ask_in_time(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
+    async fn request_slice_hedged(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
         let began = Instant::now();
         let second = async {
             loop {
-                tokio::time::sleep(LATE_HEAD).await;
+                tokio::time::sleep(MIN_HEDGE_DELAY).await;
                 if self.fill.state.lock().schedule.is_straggler(began.elapsed(), 0.0) {
-                    return Box::pin(self.ask(index)).await;
+                    return Box::pin(self.request_slice(index)).await;
                 }
             }
         };
         tokio::select! {
-            answer = self.ask(index) => answer,
+            answer = self.request_slice(index) => answer,
             answer = second => answer,
         }
     }
 
     /// Requests slice `index`. Fails unless the response starts at that slice and may be cached for all clients.
-    async fn ask(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
+    async fn request_slice(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
         let body = &self.fill.body;
         let fallback = self.fallback();
-        let wanted = body.bytes(index);
-        if let Some(response) = Box::pin(fallback.take_over(&wanted)).await {
+        let wanted = body.slice_range(index);
+        if let Some(response) = Box::pin(fallback.ask_previous_owners(&wanted)).await {
             return Ok(response);
         }
         let response = fallback
-            .ask_for(&wanted, FirstHop::Owner)
+            .request_range(&wanted, FirstHop::Owner)
             .await
             .map_err(|_| SliceFailure::Unavailable)?;
         let status = response.head.status;
-        let bytes = fallback.bytes_in(&response);
+        let bytes = fallback.range_in_response(&response);
         if status == StatusCode::PARTIAL_CONTENT
             && bytes.as_ref().is_some_and(|bytes| bytes.start == wanted.start)
         {
-            let may_store = response.may_extend(&self.request, &body.head);
+            let may_store = response.may_update(&self.request, &body.head);
             return may_store.then_some(response).ok_or(SliceFailure::OtherVersion);
         }
         let (others, has_stream) = {
             let schedule = &self.fill.state.lock().schedule;
-            (schedule.running() - 1, schedule.has_stream())
+            (schedule.running_requests() - 1, schedule.has_stream())
         };
         // Without other requests, a 503 is an outage and not the answer to too many.
         if status == StatusCode::TOO_MANY_REQUESTS
             || status == StatusCode::SERVICE_UNAVAILABLE && others > 0
         {
-            let asked = parsed(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
-            let pause = asked.unwrap_or(DEFAULT_PAUSE).min(MAX_PAUSE);
+            let asked = parse_header(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
+            let pause = asked.unwrap_or(DEFAULT_THROTTLE_DELAY).min(MAX_THROTTLE_DELAY);
             return Err(if status.is_server_error() {
                 SliceFailure::Overloaded(pause)
             } else {
@@ -160,7 +160,7 @@ impl SliceJob {
             // A body that names share has no other version, so this may be the login page of one reader.
             _ if status == StatusCode::OK => bytes.is_some() || !self.request.is_for_shared_body(),
             _ if status.is_success() => true,
-            AnswerVerdict::Successor => StatusClass::of(status) == StatusClass::Missing,
+            AnswerVerdict::Successor => StatusClass::from_status(status) == StatusClass::Missing,
             // A refusal may be that of the range, or of one connection too many.
             AnswerVerdict::Refusal | AnswerVerdict::Outage(_) | AnswerVerdict::Unrelated => false,
         };
@@ -168,15 +168,15 @@ impl SliceJob {
             return Err(SliceFailure::Unavailable);
         }
         if bytes.is_some() {
-            self.bodies.hints.note(self.request.key(), UrlHint::KeepRange);
+            self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
         }
         // At once, because a reader that waits for this answer gives up sooner than a slow disk removes the head.
-        self.fill.change(|state| state.schedule.give_up_ranges());
+        self.fill.update(|state| state.schedule.give_up_ranges());
         // The origin has another version or sends no slices any more, so only a stream can complete the stored ones.
         // A kept body gives way only to a whole copy of itself, because its missing slices may be on a disk that returns.
         let is_sent_whole = status == StatusCode::OK
             && bytes.is_some()
-            && response.may_extend(&self.request, &body.head);
+            && response.may_update(&self.request, &body.head);
         if !has_stream && (is_sent_whole || !self.bodies.store.is_kept(&body.head_key)) {
             self.bodies.store.give_up_body(body).await;
         }
@@ -192,18 +192,19 @@ impl SliceJob {
         memory: Option<OwnedSemaphorePermit>,
         is_range: bool,
     ) -> Option<OriginStream> {
-        let Some(writer) = self.writer(index, memory).await else {
-            self.fill.change(|state| state.schedule.set(index, SliceState::Failed));
+        let Some(writer) = self.open_writer(index, memory).await else {
+            self.fill.update(|state| state.schedule.set(index, SliceState::Failed));
             return None;
         };
         let body = writer.shared().clone();
         let repeat = Arc::new(Notify::new());
-        stream.repeat_on(repeat.clone());
+        stream.set_retry_signal(repeat.clone());
         let len = body.len.unwrap_or_default();
-        self.fill.change(|state| {
+        self.fill.update(|state| {
             // The readers of a stream are right behind it, whereas ranges arrive side by side.
-            let is_near =
-                |start: u64| index.checked_sub(start).is_some_and(|by| by <= MAX_KEPT_DISTANCE);
+            let is_near = |start: u64| {
+                index.checked_sub(start).is_some_and(|by| by <= MAX_IN_MEMORY_DISTANCE)
+            };
             let mut clients =
                 state.schedule.interests.values().filter(|interest| !interest.is_background);
             let is_kept = matches!(state.check, DigestCheck::At(at) if is_near(at))
@@ -211,9 +212,9 @@ impl SliceJob {
                     && clients.any(|interest| {
                         interest.slices.start < index && is_near(interest.slices.start)
                     });
-            let memory = is_kept.then(|| self.bodies.memory.take_ahead(len)).flatten();
+            let memory = is_kept.then(|| self.bodies.memory.reserve_prefetch(len)).flatten();
             let slice = FetchedSlice {
-                kept: memory.map(|memory| (body.keep(), memory)),
+                kept: memory.map(|memory| (body.retain_bytes(), memory)),
                 body: body.clone(),
                 object: None,
                 is_settled: false,
@@ -225,13 +226,13 @@ impl SliceJob {
         });
         let (rest, written) = writer.start_slice(stream);
         let rest = rest.await.ok();
-        self.fill.change(|state| {
-            state.received += body.arrived();
+        self.fill.update(|state| {
+            state.received += body.received_bytes();
             let began = state.fetched.get_mut(&index).and_then(|slice| slice.began.take());
             if let Some(began) =
                 began.filter(|_| rest.is_some() && len == self.fill.body.slices.len)
             {
-                state.schedule.note_time(began.elapsed());
+                state.schedule.record_slice_time(began.elapsed());
             }
             if rest.is_some() {
                 state.schedule.set(index, SliceState::Complete);
@@ -241,20 +242,20 @@ impl SliceJob {
             }
         });
         if rest.is_some() {
-            tokio::spawn(self.clone().settle(index, body, written));
+            tokio::spawn(self.clone().pin_when_stored(index, body, written));
         }
         rest
     }
 
     /// Waits until a slice that has arrived is stored, and pins it.
-    async fn settle(self, index: u64, body: Arc<SharedBody>, written: impl Future) {
+    async fn pin_when_stored(self, index: u64, body: Arc<SharedBody>, written: impl Future) {
         written.await;
         let store = &self.bodies.store;
         let sliced = &self.fill.body;
         let object = store.uncounted().open_slice(sliced, index).await;
         // A head is older than its slices, and would be evicted before them unless it is used.
         let is_of_use = store.has_head_of(sliced).await && object.is_some();
-        self.fill.change(|state| {
+        self.fill.update(|state| {
             if !is_of_use {
                 state.schedule.interests.retain(|_, interest| !interest.is_background);
             }
@@ -266,26 +267,30 @@ impl SliceJob {
         });
     }
 
-    async fn memory(&self, index: u64) -> Option<OwnedSemaphorePermit> {
-        let bytes = self.fill.body.bytes(index);
+    async fn reserve_memory(&self, index: u64) -> Option<OwnedSemaphorePermit> {
+        let bytes = self.fill.body.slice_range(index);
         if self.bodies.store.is_stalled() {
             return None;
         }
-        self.bodies.memory.take(Some(bytes.end - bytes.start)).await
+        self.bodies.memory.reserve(Some(bytes.end - bytes.start)).await
     }
 
-    async fn writer(&self, index: u64, memory: Option<OwnedSemaphorePermit>) -> Option<BodyWriter> {
+    async fn open_writer(
+        &self,
+        index: u64,
+        memory: Option<OwnedSemaphorePermit>,
+    ) -> Option<BodyWriter> {
         let body = &self.fill.body;
-        let key = body.key(index);
-        let bytes = body.bytes(index);
+        let key = body.slice_key(index);
+        let bytes = body.slice_range(index);
         let len = bytes.end - bytes.start;
         // A client that has begun to read a response may finish, so purges before this moment do not count.
         let CollapseRole::Leader(guard) =
-            self.bodies.in_flight.enter(&key, &self.request, None, |_| false)
+            self.bodies.in_flight.join_or_lead(&key, &self.request, None, |_| false)
         else {
             return None;
         };
-        guard.learn_tags(&body.head);
+        guard.record_tags(&body.head);
         let Some(memory) = memory else {
             warn_of_dropped_store(
                 &self.bodies,

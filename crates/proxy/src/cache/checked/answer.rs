@@ -12,20 +12,20 @@ use tokio::time::Instant;
 use super::blocks::BlockReader;
 use super::file::CheckedFile;
 use super::range::NotedRange;
-use super::trickle::trickling;
+use super::trickle::deliver_with_trickle;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::extent::part_of;
+use crate::extent::content_range_of;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::range_ledgers::LedgerName;
 use crate::upstream::OriginError;
 
-const REFUSAL: HeaderValue = HeaderValue::from_static(
+const WRONG_BYTES_MESSAGE: HeaderValue = HeaderValue::from_static(
     "the origin has sent wrong bytes of this file, so earlier ranges may be wrong; read all of it again in two minutes",
 );
-const NO_QUORUM: HeaderValue = HeaderValue::from_static(
+const NO_QUORUM_MESSAGE: HeaderValue = HeaderValue::from_static(
     "this member cannot reach most of its cluster to verify earlier ranges; ask another one, or read the file without a range",
 );
 
@@ -49,24 +49,28 @@ impl HttpCache {
         };
         let is_whole = bytes == (0..len);
         let name = LedgerName::new(request.key(), len);
-        let ledger = self.range_ledgers.of(name, Instant::now());
+        let ledger = self.range_ledgers.get_or_create(name, Instant::now());
         let file = CheckedFile { cache: self.clone(), request: request.clone(), len, name, ledger };
         Some(Box::pin(async move {
-            if !is_whole && !file.is_informed(bytes.end == len).await {
-                return Ok(refusal(&file.request, StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM));
+            if !is_whole && !file.refresh_state_if_needed(bytes.end == len).await {
+                return Ok(refusal(
+                    &file.request,
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    NO_QUORUM_MESSAGE,
+                ));
             }
             if trusts_disk
-                && (is_whole || !file.is_wrong())
-                && let Some(response) = file.verified(&bytes).await
+                && (is_whole || !file.may_be_corrupt())
+                && let Some(response) = file.serve_verified_range(&bytes).await
             {
                 return Ok(file.with_fallback(response, bytes));
             }
-            if file.cut_if_wrong().await.is_err() {
+            if file.abort_if_corrupt().await.is_err() {
                 return if is_whole {
-                    Box::pin(file.verified_first()).await
+                    Box::pin(file.verify_then_serve()).await
                 } else {
                     // Clients do not repeat a request after this status.
-                    Ok(refusal(&file.request, StatusCode::PRECONDITION_FAILED, REFUSAL))
+                    Ok(refusal(&file.request, StatusCode::PRECONDITION_FAILED, WRONG_BYTES_MESSAGE))
                 };
             }
             Box::pin(NotedRange::respond(file, bytes)).await
@@ -76,7 +80,7 @@ impl HttpCache {
 
 impl CheckedFile {
     /// Answers a range from verified, stored bytes only. The body fails at the first byte that is not verified.
-    async fn verified(&self, bytes: &Range<u64>) -> Option<ProxyResponse> {
+    async fn serve_verified_range(&self, bytes: &Range<u64>) -> Option<ProxyResponse> {
         let is_whole = *bytes == (0..self.len);
         let mut request = self.request_for(Some(bytes).filter(|_| !is_whole));
         request.headers.append(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
@@ -85,16 +89,16 @@ impl CheckedFile {
         if is_whole {
             return Some(response).filter(|response| response.head.status() == StatusCode::OK);
         }
-        if part_of(response.head.status(), response.head.headers())?.bytes() != *bytes {
+        if content_range_of(response.head.status(), response.head.headers())?.bytes() != *bytes {
             return None;
         }
-        self.admit(bytes.end == self.len).await.then_some(response)
+        self.may_finish_range(bytes.end == self.len).await.then_some(response)
     }
 
     /// Serves the whole file after corruption was detected. Reads the file twice: first to verify the digest, then to send each block after
     /// comparing its checksum with the first read.
-    async fn verified_first(&self) -> Result<ProxyResponse, ProxyError> {
-        let right = self.right_sums().await?.into_iter();
+    async fn verify_then_serve(&self) -> Result<ProxyResponse, ProxyError> {
+        let right = self.compute_verified_sums().await?.into_iter();
         let response = self.read(None).await?;
         if response.head.status() != StatusCode::OK {
             return Ok(response);
@@ -110,11 +114,14 @@ impl CheckedFile {
                 }
                 Ok(Some((pieces, (blocks, right))))
             });
-        Ok(ProxyResponse { body: ProxyBody::Stream(trickling(pieces.boxed(), len)), ..response })
+        Ok(ProxyResponse {
+            body: ProxyBody::Stream(deliver_with_trickle(pieces.boxed(), len)),
+            ..response
+        })
     }
 
-    /// Wraps a response from [`Self::verified`] so that, if its body fails, the rest is sent as a [`NotedRange`] (unverified bytes with
-    /// recorded checksums).
+    /// Wraps a response from [`Self::serve_verified_range`] so that, if its body fails, the rest is sent as a [`NotedRange`] (unverified
+    /// bytes with recorded checksums).
     fn with_fallback(self, response: ProxyResponse, bytes: Range<u64>) -> ProxyResponse {
         let ProxyBody::Stream(body) = response.body else { return response };
         let len = bytes.end - bytes.start;
@@ -138,14 +145,14 @@ impl CheckedFile {
             },
         );
         ProxyResponse {
-            body: ProxyBody::Stream(Delivery::of_stream(pieces, Some(len))),
+            body: ProxyBody::Stream(Delivery::from_stream(pieces, Some(len))),
             ..response
         }
     }
 }
 
 fn refusal(request: &ProxyRequest, status: StatusCode, why: HeaderValue) -> ProxyResponse {
-    let mut response = ProxyResponse::without_content(request);
+    let mut response = ProxyResponse::no_content(request);
     *response.head.status_mut() = status;
     response.head.headers_mut().insert("x-error-message", why);
     response

@@ -55,9 +55,10 @@ impl BlockReader {
                 tokio::task::coop::consume_budget().await;
                 self.unread = self.body.next().await.ok_or(OriginError::Replaced)??;
             }
-            let piece = self.unread.split_to(self.place_of(end, &self.unread));
+            let piece = self.unread.split_to(self.index_in_chunk(end, &self.unread));
             self.sum.update(&piece);
-            let part = self.place_of(wanted.start, &piece)..self.place_of(wanted.end, &piece);
+            let part =
+                self.index_in_chunk(wanted.start, &piece)..self.index_in_chunk(wanted.end, &piece);
             if !part.is_empty() {
                 self.pieces.push(piece.slice(part));
             }
@@ -73,7 +74,7 @@ impl BlockReader {
     }
 
     /// Converts an offset in the file to an index into `next`, clamped to its bounds.
-    fn place_of(&self, offset: u64, next: &[u8]) -> usize {
+    fn index_in_chunk(&self, offset: u64, next: &[u8]) -> usize {
         next.len()
             .min(usize::try_from(offset.saturating_sub(self.rest.start)).unwrap_or(usize::MAX))
     }

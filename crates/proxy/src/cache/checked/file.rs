@@ -20,17 +20,17 @@ use crate::logged::LoggedResult as _;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::ranges::range_field;
-use crate::request::{CONDITIONS, ProxyRequest};
+use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::shared::transfer::range_ledger::{
-    BlockSums, LedgerNews, LedgerStage, MAX_SUMS, READING, RangeLedger,
+    BlockSums, LedgerNews, LedgerStage, MAX_SUMS_PER_CALL, RangeLedger, VERIFYING_BID,
 };
 use crate::shared::transfer::range_ledgers::LedgerName;
 use crate::upstream::OriginError;
 
 /// The interval at which a member polls whether another member is still verifying the file.
-const CLAIM_PAUSE: Duration = Duration::from_secs(1);
+const CLAIM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay in milliseconds before each attempt to reach a quorum. Retries are needed because a member has no quorum right after startup.
-const QUORUM_PAUSES_MS: [u64; 5] = [0, 50, 200, 750, 2000];
+const QUORUM_RETRY_DELAYS_MS: [u64; 5] = [0, 50, 200, 750, 2000];
 
 /// A call to another member. Resolves to that member's ID and [`RangeLedger`] state, or `None` without a reply.
 type LedgerCall = BoxFuture<'static, Option<(u64, LedgerNews)>>;
@@ -56,10 +56,10 @@ impl HttpCache {
         let (name, news, sums): (LedgerName, LedgerNews, BlockSums) =
             serde_json::from_value(sent).ok_or_log("a member's block checksums are malformed")?;
         let now = Instant::now();
-        let ledger = self.range_ledgers.of(name, now);
+        let ledger = self.range_ledgers.get_or_create(name, now);
         ledger.send_modify(|ledger| {
             ledger.merge(&news, now);
-            ledger.note_all(&sums, now);
+            ledger.record_sums(&sums, now);
         });
         self.range_ledgers.save(name, &ledger, &sums);
         serde_json::to_value(ledger.borrow().news(now)).ok()
@@ -74,11 +74,11 @@ impl CheckedFile {
     /// Derives an unconditional `GET` for `bytes` from the client's request. `None` requests the whole file.
     pub(super) fn request_for(&self, bytes: Option<&Range<u64>>) -> ProxyRequest {
         let mut fields = self.request.headers.clone();
-        for name in CONDITIONS.iter().chain(&[RANGE, IF_RANGE]) {
+        for name in CONDITIONAL_HEADERS.iter().chain(&[RANGE, IF_RANGE]) {
             fields.remove(name);
         }
         fields.extend(bytes.map(|bytes| (RANGE, range_field(bytes))));
-        self.request.derived(Method::GET, fields)
+        self.request.subrequest(Method::GET, fields)
     }
 
     /// Requests a range, or the whole file, through the cache. The bytes are not memory-mapped, so this thread may read
@@ -94,7 +94,7 @@ impl CheckedFile {
     }
 
     /// Whether clients may have received corrupt bytes of this file, because a block checksum or the file's digest did not match.
-    pub(super) fn is_wrong(&self) -> bool {
+    pub(super) fn may_be_corrupt(&self) -> bool {
         let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
         if was_wrong && self.stage() == LedgerStage::Open {
             self.ledger.send_modify(|ledger| ledger.refuse(Instant::now()));
@@ -104,61 +104,61 @@ impl CheckedFile {
 
     /// Returns an error if clients may have received corrupt bytes. Notifies the other members first, because the client may retry on any
     /// of them.
-    pub(super) async fn cut_if_wrong(&self) -> Result<(), ProxyError> {
-        if !self.is_wrong() {
+    pub(super) async fn abort_if_corrupt(&self) -> Result<(), ProxyError> {
+        if !self.may_be_corrupt() {
             return Ok(());
         }
-        self.exchange(&BlockSums::default()).await;
+        self.exchange_state(&BlockSums::default()).await;
         Err(OriginError::WrongDigest.into())
     }
 
     /// Restarts the timer during which range requests are refused after corruption, if that timer is running. Call it before aborting a
     /// response, so that a slow client cannot resume a corrupt download.
-    pub(super) async fn renew_refusal(mut self) {
+    pub(super) async fn renew_range_refusal(mut self) {
         if self.ledger.borrow().is_refusing() {
             let now = Instant::now();
-            self.ledger = self.cache.range_ledgers.of(self.name, now);
+            self.ledger = self.cache.range_ledgers.get_or_create(self.name, now);
             self.ledger.send_modify(|ledger| ledger.refuse(now));
-            self.exchange(&BlockSums::default()).await;
+            self.exchange_state(&BlockSums::default()).await;
         }
     }
 
     pub(super) fn is_shared(&self, block: u64) -> bool {
-        self.ledger.borrow().is_shared(block)
+        self.ledger.borrow().is_replicated(block)
     }
 
     /// Records the checksums of unverified blocks on a quorum of members, or else waits until the whole file is verified. Call it before
     /// sending the blocks, because a client may keep them even if the response is aborted.
-    pub(super) async fn record(&self, list: &BlockSums) -> Result<(), ProxyError> {
+    pub(super) async fn record_checksums(&self, list: &BlockSums) -> Result<(), ProxyError> {
         let is_shared = (list.first..).take(list.sums.len()).all(|block| self.is_shared(block));
-        let has_quorum = is_shared || self.share(list).await;
+        let has_quorum = is_shared || self.share_checksums(list).await;
         if self.stage() == LedgerStage::Open && !has_quorum {
-            self.settle().await;
+            self.verify_and_wait().await;
             if self.stage() != LedgerStage::Settled {
-                self.cut_if_wrong().await?;
-                return Err(unverified());
+                self.abort_if_corrupt().await?;
+                return Err(unverified_error());
             }
         }
         self.ledger.send_modify(|ledger| {
-            ledger.note_all(list, Instant::now());
+            ledger.record_sums(list, Instant::now());
             if has_quorum {
-                ledger.note_shared(list);
+                ledger.mark_replicated(list);
             }
         });
-        self.cut_if_wrong().await
+        self.abort_if_corrupt().await
     }
 
     /// Marks the file as having unverified blocks, and sends `list` to the other members. Returns whether a quorum received it.
-    async fn share(&self, list: &BlockSums) -> bool {
-        self.ledger.send_modify(RangeLedger::open);
-        for pause_ms in QUORUM_PAUSES_MS {
+    async fn share_checksums(&self, list: &BlockSums) -> bool {
+        self.ledger.send_modify(RangeLedger::mark_sending_unverified);
+        for pause_ms in QUORUM_RETRY_DELAYS_MS {
             if pause_ms > 0 {
                 if self.stage() != LedgerStage::Open || self.is_cut_off() {
                     break;
                 }
                 sleep(Duration::from_millis(pause_ms)).await;
             }
-            if self.is_quorum_with(self.exchange(list).await) {
+            if self.is_quorum_with(self.exchange_state(list).await) {
                 return true;
             }
         }
@@ -167,10 +167,10 @@ impl CheckedFile {
 
     /// Sends `sums` and the file's verification state to the other members, then saves both in the journal. Returns the IDs of the members
     /// that replied. Waits for all calls, because a member that misses the update may act on outdated state.
-    async fn exchange(&self, sums: &BlockSums) -> Vec<u64> {
-        let answers = join_all(self.calls(sums)).await;
+    async fn exchange_state(&self, sums: &BlockSums) -> Vec<u64> {
+        let answers = join_all(self.build_member_calls(sums)).await;
         self.save(sums);
-        self.cache.range_ledgers.written().await;
+        self.cache.range_ledgers.wait_until_written().await;
         answers.into_iter().flatten().map(|(id, _)| id).collect()
     }
 
@@ -179,7 +179,7 @@ impl CheckedFile {
     }
 
     fn is_cut_off(&self) -> bool {
-        self.members().is_some_and(Peers::is_cut_off)
+        self.members().is_some_and(Peers::lacks_majority)
     }
 
     fn is_quorum_with(&self, others: impl IntoIterator<Item = u64>) -> bool {
@@ -193,10 +193,10 @@ impl CheckedFile {
 
     /// Decides whether a range response may finish now. Its bytes must be verified or have recorded checksums. `has_end` is true if the
     /// range includes the file's last byte.
-    pub(super) async fn admit(&self, has_end: bool) -> bool {
+    pub(super) async fn may_finish_range(&self, has_end: bool) -> bool {
         let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
         let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_end));
-        if !self.is_informed(has_end).await || !admit() {
+        if !self.refresh_state_if_needed(has_end).await || !admit() {
             return false;
         }
         if has_end {
@@ -204,7 +204,7 @@ impl CheckedFile {
         }
         // The client keeps the end even if this member stops.
         if is_first_end {
-            self.cache.range_ledgers.written().await;
+            self.cache.range_ledgers.wait_until_written().await;
             return Box::pin(self.consult_quorum()).await && admit();
         }
         true
@@ -212,7 +212,7 @@ impl CheckedFile {
 
     /// Fetches the file's verification state from a quorum if the local state may be out of date. Returns `false` if a quorum is needed but
     /// unreachable. `has_end` is true if the requested range includes the file's last byte.
-    pub(super) async fn is_informed(&self, has_end: bool) -> bool {
+    pub(super) async fn refresh_state_if_needed(&self, has_end: bool) -> bool {
         let needs_quorum = self.ledger.borrow().needs_quorum(has_end, Instant::now());
         !needs_quorum || Box::pin(self.consult_quorum()).await
     }
@@ -220,7 +220,7 @@ impl CheckedFile {
     /// Fetches and merges the [`RangeLedger`] states of a quorum, which together knows of every unverified block sent. Returns `false` if
     /// no quorum replies.
     async fn consult_quorum(&self) -> bool {
-        for pause_ms in QUORUM_PAUSES_MS {
+        for pause_ms in QUORUM_RETRY_DELAYS_MS {
             let is_repeated = pause_ms > 0;
             if is_repeated {
                 if self.is_cut_off() {
@@ -229,14 +229,14 @@ impl CheckedFile {
                 sleep(Duration::from_millis(pause_ms)).await;
             }
             let asked_at = Instant::now();
-            let answers = self.first_answers().await;
-            if self.are_enough(&answers) {
+            let answers = self.collect_quorum_replies().await;
+            if self.has_quorum_replies(&answers) {
                 self.ledger.send_modify(|ledger| ledger.note_quorum(asked_at));
                 return true;
             }
             // At the first attempt, they are usually on their way already.
-            if is_repeated && answers.iter().any(|(_, news)| self.is_behind(news)) {
-                let right = self.ledger.borrow().right_sums();
+            if is_repeated && answers.iter().any(|(_, news)| self.is_sender_behind(news)) {
+                let right = self.ledger.borrow().verified_sums();
                 self.publish(&right.unwrap_or_default()).await;
             }
         }
@@ -244,12 +244,12 @@ impl CheckedFile {
     }
 
     /// Calls all members and returns once enough have replied, normally a quorum. The remaining calls finish in the background.
-    async fn first_answers(&self) -> Vec<(u64, LedgerNews)> {
+    async fn collect_quorum_replies(&self) -> Vec<(u64, LedgerNews)> {
         let mut calls: FuturesUnordered<_> =
-            self.calls(&BlockSums::default()).into_iter().collect();
+            self.build_member_calls(&BlockSums::default()).into_iter().collect();
         let needs_all = self.members().is_some_and(Peers::serves_without_majority);
         let mut answers = Vec::new();
-        while needs_all || !self.are_enough(&answers) {
+        while needs_all || !self.has_quorum_replies(&answers) {
             let Some(answer) = calls.next().await else { break };
             answers.extend(answer);
         }
@@ -262,19 +262,19 @@ impl CheckedFile {
         answers
     }
 
-    fn are_enough(&self, answers: &[(u64, LedgerNews)]) -> bool {
-        let current = answers.iter().filter(|(_, news)| !self.is_behind(news));
+    fn has_quorum_replies(&self, answers: &[(u64, LedgerNews)]) -> bool {
+        let current = answers.iter().filter(|(_, news)| !self.is_sender_behind(news));
         self.is_quorum_with(current.map(|(id, _)| *id))
     }
 
     /// Whether this member has verified the file, but the sender of `news` has yet to check the blocks it served against the result. Those
     /// blocks could still be corrupt, so the reply does not count towards a quorum.
-    fn is_behind(&self, news: &LedgerNews) -> bool {
+    fn is_sender_behind(&self, news: &LedgerNews) -> bool {
         news.is_open && self.stage() == LedgerStage::Settled
     }
 
     /// Reads the whole file and returns the checksum of each block. Fails if the digest is wrong.
-    pub(super) async fn right_sums(&self) -> Result<Vec<u64>, ProxyError> {
+    pub(super) async fn compute_verified_sums(&self) -> Result<Vec<u64>, ProxyError> {
         let ProxyResponse { head, body, .. } = self.read(None).await?;
         if head.status() != StatusCode::OK {
             return Err(OriginError::Replaced.into());
@@ -290,7 +290,7 @@ impl CheckedFile {
     /// Sends the verified block checksums `right` to all members, which compare them with the blocks already sent to clients.
     pub(super) async fn publish(&self, right: &[u64]) {
         let mut first = 0;
-        for sums in right.chunks(MAX_SUMS) {
+        for sums in right.chunks(MAX_SUMS_PER_CALL) {
             self.publish_part(first, sums).await;
             first += sums.len() as u64;
         }
@@ -299,22 +299,26 @@ impl CheckedFile {
 
     async fn publish_part(&self, first: u64, sums: &[u64]) {
         let list = BlockSums { first, sums: sums.to_vec(), are_right: true };
-        self.ledger.send_modify(|ledger| ledger.note_all(&list, Instant::now()));
-        self.exchange(&list).await;
+        self.ledger.send_modify(|ledger| ledger.record_sums(&list, Instant::now()));
+        self.exchange_state(&list).await;
     }
 
     /// Creates one request per reachable member. Each sends `sums` and the file's verification state, and merges the reply into the local
     /// state.
-    fn calls(&self, sums: &BlockSums) -> Vec<LedgerCall> {
+    fn build_member_calls(&self, sums: &BlockSums) -> Vec<LedgerCall> {
         let Some(members) = self.members() else { return Vec::new() };
         let news = self.ledger.borrow().news(Instant::now());
         let call = ProxyCall::RangeSums(json!([self.name, news, sums]));
-        members.other_ids().into_iter().map(|id| self.clone().ask(id, call.clone())).collect()
+        members
+            .other_ids()
+            .into_iter()
+            .map(|id| self.clone().call_and_merge(id, call.clone()))
+            .collect()
     }
 
-    fn ask(self, id: u64, call: ProxyCall) -> LedgerCall {
+    fn call_and_merge(self, id: u64, call: ProxyCall) -> LedgerCall {
         Box::pin(async move {
-            let answer = self.members()?.ask(id, call).await?;
+            let answer = self.members()?.call_member(id, call).await?;
             let news: LedgerNews = serde_json::from_value(answer)
                 .ok_or_log("a member's answer to block checksums is malformed")?;
             self.ledger.send_modify(|ledger| ledger.merge(&news, Instant::now()));
@@ -323,7 +327,7 @@ impl CheckedFile {
     }
 
     /// Starts verifying the whole file if necessary, and waits until that succeeds or fails. The origin timeouts bound the wait.
-    pub(super) async fn settle(&self) {
+    pub(super) async fn verify_and_wait(&self) {
         let is_first = self.ledger.send_if_modified(|ledger| {
             let is_first = ledger.claim.is_none();
             ledger.claim.get_or_insert(0);
@@ -332,10 +336,10 @@ impl CheckedFile {
         if is_first {
             self.cache.bodies.background.spawn(SettlingTask(self.clone()).run());
         }
-        self.end_of_settling().await;
+        self.wait_for_verification().await;
     }
 
-    async fn end_of_settling(&self) {
+    async fn wait_for_verification(&self) {
         let is_over =
             |ledger: &RangeLedger| ledger.stage != LedgerStage::Open || ledger.claim.is_none();
         drop(self.ledger.subscribe().wait_for(is_over).await);
@@ -343,7 +347,7 @@ impl CheckedFile {
 }
 
 /// The error that aborts a range whose bytes could not be verified.
-pub(super) fn unverified() -> ProxyError {
+pub(super) fn unverified_error() -> ProxyError {
     OriginError::Broken(
         "the file could not be verified, because it broke off or most members do not answer".into(),
     )
@@ -355,16 +359,16 @@ impl SettlingTask {
         let file = &self.0;
         while file.stage() == LedgerStage::Open {
             if self.claim().await {
-                match file.right_sums().await {
+                match file.compute_verified_sums().await {
                     Ok(right) => file.publish(&right).await,
                     Err(error) => {
                         tracing::debug!(key = file.request.key(), %error, "ranges could not be verified");
-                        drop(file.cut_if_wrong().await);
+                        drop(file.abort_if_corrupt().await);
                     }
                 }
                 return;
             }
-            drop(timeout(CLAIM_PAUSE, file.end_of_settling()).await);
+            drop(timeout(CLAIM_POLL_INTERVAL, file.wait_for_verification()).await);
         }
     }
 
@@ -373,10 +377,10 @@ impl SettlingTask {
     async fn claim(&self) -> bool {
         let claim = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
         self.0.ledger.send_modify(|ledger| ledger.claim = claim);
-        self.0.exchange(&BlockSums::default()).await;
+        self.0.exchange_state(&BlockSums::default()).await;
         self.0.ledger.send_if_modified(|ledger| {
             let has_won = ledger.claim == claim && ledger.stage == LedgerStage::Open;
-            ledger.claim = Some(if has_won { READING } else { 0 });
+            ledger.claim = Some(if has_won { VERIFYING_BID } else { 0 });
             has_won
         })
     }

@@ -10,11 +10,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::blocks::BlockReader;
-use super::file::{CheckedFile, unverified};
-use super::trickle::trickling;
+use super::file::{CheckedFile, unverified_error};
+use super::trickle::deliver_with_trickle;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
-use crate::extent::part_of;
+use crate::extent::content_range_of;
 use crate::ranges::content_range;
 use crate::shared::transfer::range_ledger::{BLOCK_BYTES, BlockSums, LedgerStage};
 use crate::upstream::OriginError;
@@ -46,7 +46,7 @@ impl NotedRange {
         let is_whole = wanted == (0..file.len);
         let ProxyResponse { mut head, body, result } =
             file.read(Some(&widened).filter(|_| !is_whole)).await?;
-        let bytes = match part_of(head.status(), head.headers()) {
+        let bytes = match content_range_of(head.status(), head.headers()) {
             _ if !head.status().is_success() => return Ok(ProxyResponse { head, body, result }),
             Some(part) if part.bytes() == widened => widened,
             None if head.status() == StatusCode::OK => 0..file.len,
@@ -70,12 +70,16 @@ impl NotedRange {
             match range.next().await {
                 Ok(pieces) => Ok(pieces.map(|pieces| (pieces, range))),
                 Err(error) => {
-                    range.file.renew_refusal().await;
+                    range.file.renew_range_refusal().await;
                     Err(error)
                 }
             }
         });
-        Ok(ProxyResponse { head, body: ProxyBody::Stream(trickling(pieces.boxed(), len)), result })
+        Ok(ProxyResponse {
+            head,
+            body: ProxyBody::Stream(deliver_with_trickle(pieces.boxed(), len)),
+            result,
+        })
     }
 
     /// Returns the requested bytes of the next batch of blocks, or `None` once the response may finish.
@@ -86,7 +90,7 @@ impl NotedRange {
         };
         let batch = self.read_batch(&mut blocks).await;
         if batch.is_err() {
-            self.file.cut_if_wrong().await?;
+            self.file.abort_if_corrupt().await?;
         }
         let (list, pieces) = batch?;
         self.blocks = Some(blocks).filter(|blocks| self.wants(blocks.block));
@@ -95,7 +99,7 @@ impl NotedRange {
         }
         // The last block of a whole read comes only with the right digest.
         if self.whole.is_none() || self.blocks.is_some() {
-            self.file.record(&list).await?;
+            self.file.record_checksums(&list).await?;
         }
         Ok(Some(pieces))
     }
@@ -134,13 +138,13 @@ impl NotedRange {
             return Ok(());
         }
         let has_end = self.wanted.end == file.len;
-        if file.ledger.borrow().holds_back(has_end) {
-            file.settle().await;
+        if file.ledger.borrow().must_await_verification(has_end) {
+            file.verify_and_wait().await;
         }
-        let is_admitted = file.admit(has_end).await;
-        file.cut_if_wrong().await?;
+        let is_admitted = file.may_finish_range(has_end).await;
+        file.abort_if_corrupt().await?;
         if !is_admitted {
-            return Err(unverified());
+            return Err(unverified_error());
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::error::ProxyError;
 
 /// While the source stalls, one byte is sent at this interval. Some clients time out below one byte per second.
-const PAUSE: Duration = Duration::from_millis(250);
+const TRICKLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of bytes held back, so that they can be sent one at a time to prevent a client timeout while the source stalls. This is
 /// enough for more than four hours.
 const RESERVE_BYTES: usize = 64 << 10;
@@ -26,14 +26,14 @@ struct Trickle {
     held_bytes: usize,
 }
 
-pub(super) fn trickling(source: Source, len: u64) -> Delivery {
+pub(super) fn deliver_with_trickle(source: Source, len: u64) -> Delivery {
     let trickle = Trickle { source: Some(source), held: VecDeque::new(), held_bytes: 0 };
     let bytes = stream::try_unfold(trickle, |mut trickle| async move {
         let Some(bytes) = trickle.next().await? else { return Ok(None) };
         trickle.held_bytes -= bytes.len();
         Ok(Some((bytes, trickle)))
     });
-    Delivery::of_stream(bytes, Some(len))
+    Delivery::from_stream(bytes, Some(len))
 }
 
 impl Trickle {
@@ -41,7 +41,7 @@ impl Trickle {
         while let Some(source) = &mut self.source
             && self.held_bytes - self.held.front().map_or(0, Bytes::len) < RESERVE_BYTES
         {
-            match timeout(PAUSE, source.next()).await {
+            match timeout(TRICKLE_INTERVAL, source.next()).await {
                 Ok(Some(pieces)) => {
                     for piece in pieces? {
                         self.held_bytes += piece.len();
@@ -68,10 +68,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_source_yields_all_but_its_last_byte_one_by_one() {
         let pieces = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"cd")];
-        let mut body = trickling(stream::iter([Ok(pieces)]).chain(stream::pending()).boxed(), 4);
+        let mut body =
+            deliver_with_trickle(stream::iter([Ok(pieces)]).chain(stream::pending()).boxed(), 4);
         for byte in ["a", "b", "c"] {
-            assert_eq!(timeout(2 * PAUSE, body.next()).await.unwrap().unwrap().unwrap(), byte);
+            assert_eq!(
+                timeout(2 * TRICKLE_INTERVAL, body.next()).await.unwrap().unwrap().unwrap(),
+                byte
+            );
         }
-        assert!(timeout(100 * PAUSE, body.next()).await.is_err());
+        assert!(timeout(100 * TRICKLE_INTERVAL, body.next()).await.is_err());
     }
 }

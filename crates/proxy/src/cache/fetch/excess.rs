@@ -6,7 +6,7 @@ use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
     /// Returns the reason why a body of `len` bytes is too large to cache, or `None` if it fits.
-    pub(super) fn excess(
+    pub(super) fn oversize_reason(
         &self,
         len: Option<u64>,
         may_store: bool,
@@ -14,7 +14,7 @@ impl OriginFetch {
     ) -> Option<Reason> {
         let bodies = &self.cache.bodies;
         let request = &self.request;
-        let limit = bodies.max_object(request, len);
+        let limit = bodies.max_object_bytes(request, len);
         if len.map_or(limit == 0, |len| len > limit) {
             // The owner may be larger, and warns by itself if it is not.
             if let Some(len) = len.filter(|_| may_store && !is_left_to_owner) {
@@ -39,7 +39,7 @@ impl OriginFetch {
 
     /// Whether concurrent clients may share the download of a body that is too large to cache. Sharing buffers bytes in the cache, so it is
     /// off if the operator has set a size limit.
-    pub(super) fn shares_excess(&self) -> bool {
+    pub(super) fn may_share_oversized(&self) -> bool {
         self.cache.store.has_default_limit()
             && self.request.route.settings.max_object.is_none()
             && self.request.wants_whole()

@@ -17,7 +17,7 @@ use crate::store::stored_response::StoredResponse;
 impl OriginFetch {
     /// Whether another task may have stored a kept (eviction-protected) response under this key since the lookup. Always `false` if the
     /// origin rejected the client's credentials, because the client loses access either way.
-    pub(super) fn may_be_overtaken(&self) -> bool {
+    pub(super) fn may_be_superseded(&self) -> bool {
         let store = &self.cache.store;
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
         store.is_kept(self.request.key())
@@ -27,11 +27,11 @@ impl OriginFetch {
 
     /// Repeats the cache lookup, in case another task stored a response during this fetch. Returns that response if it can be served, and
     /// otherwise saves it in `self.stale`. `self.seen` stays unchanged, so that only a complete body can overwrite the newer response.
-    pub(super) async fn catch_up(&mut self) -> Option<ObtainedResponse> {
+    pub(super) async fn repeat_lookup(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;
-        found.response.as_ref()?.entry().filter(|entry| entry.has_overtaken(self.seen))?;
-        match LookupDecision::of(&self.request, &found, |_| ()) {
+        found.response.as_ref()?.entry().filter(|entry| entry.supersedes(self.seen))?;
+        match LookupDecision::decide(&self.request, &found, |_| ()) {
             LookupDecision::Serve(grant, result) => {
                 self.publish(FetchState::Retry);
                 Some(ObtainedResponse::Cached(grant, result, None))
@@ -50,11 +50,11 @@ impl OriginFetch {
         head: &Stored,
         slices: SliceLayout,
     ) -> Option<StoredResponse> {
-        let mark = self.claim(head).map(LeaderGuard::mark)?;
+        let mark = self.register_as_writer(head).map(LeaderGuard::purge_mark)?;
         let bodies = &self.cache.bodies;
         let mut turn = None;
         if bodies.store.is_kept(self.request.key()) {
-            turn = bodies.turn_unless_overtaken(&self.request, self.seen).await;
+            turn = bodies.lock_unless_superseded(&self.request, self.seen).await;
             if turn.is_none() {
                 // As after a purge, the followers look again, and the URL is not blamed.
                 mark.purge();

@@ -27,12 +27,16 @@ pub(super) enum StoreObstacle {
 
 impl OriginFetch {
     /// Turns an obstacle into the reason why a response is not stored, and records that for `explain`.
-    pub(super) fn refuse(&mut self, response: &OriginResponse, obstacle: StoreObstacle) -> Reason {
+    pub(super) fn record_not_stored(
+        &mut self,
+        response: &OriginResponse,
+        obstacle: StoreObstacle,
+    ) -> Reason {
         let request = &*self.request;
         let head = &response.head;
         let reason = match obstacle {
-            StoreObstacle::Rule(rule) => Reason::of_refusal(request, rule, &head.into()),
-            StoreObstacle::Unrelated => Reason::of_message(request, head.status),
+            StoreObstacle::Rule(rule) => Reason::for_refusal(request, rule, &head.into()),
+            StoreObstacle::Unrelated => Reason::for_status_or_method(request, head.status),
             StoreObstacle::Length(reason) => reason,
             StoreObstacle::Owner => Reason::OtherMember,
             StoreObstacle::Range if self.owner == OwnerRole::Relays => Reason::OtherMember,
@@ -45,22 +49,22 @@ impl OriginFetch {
         };
         // The range went to the origin unchanged only because of the earlier response.
         let earlier =
-            (reason == Reason::Range).then(|| self.refused.or_else(|| self.lacked_lifetime()));
+            (reason == Reason::Range).then(|| self.refused.or_else(|| self.never_fresh_reason()));
         let reason = earlier.flatten().unwrap_or(reason);
         self.refused = Some(reason);
-        self.cache.bodies.refusals.note(
+        self.cache.bodies.refusals.record(
             request,
             reason,
             head.status,
             &head.headers,
-            response.extent().1,
+            response.range_and_total_len().1,
         );
         reason
     }
 
     /// Returns the recorded reason if the previous response for this key was not stored because it was never fresh. A range response would
     /// hide that reason, because the caching rules reject ranges before they check the lifetime.
-    fn lacked_lifetime(&self) -> Option<Reason> {
+    fn never_fresh_reason(&self) -> Option<Reason> {
         let last =
             self.cache.bodies.refusals.last(&self.request).filter(|last| !last.is_outdated)?;
         matches!(last.reason, Reason::NoLifetime | Reason::NoCache | Reason::StaleOnArrival)
@@ -72,20 +76,20 @@ impl OriginFetch {
         let refusals = &self.cache.bodies.refusals;
         let request = &*self.request;
         if let Some(error) = error {
-            refusals.note_failure(request, error);
+            refusals.record_failure(request, error);
         } else if let Failure::Status(status) = how {
-            refusals.note(request, Reason::OriginError, status, &HeaderMap::new(), None);
+            refusals.record(request, Reason::OriginError, status, &HeaderMap::new(), None);
         }
     }
 
     /// Determines why a revalidated response may not be stored, and records the reason for `explain`. `head` holds the stored headers,
     /// updated from the 304.
-    pub(super) fn refuse_update(&self, head: &Stored) -> Reason {
+    pub(super) fn record_not_updated(&self, head: &Stored) -> Reason {
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
         // Without a rule against it, the origin has signed in the connection.
         let rule = self.request.refusal_of(head).unwrap_or(NotStored::Credentials);
-        let reason = Reason::of_refusal(&self.request, rule, &whole);
-        self.cache.bodies.refusals.note(&self.request, reason, whole.status, whole.headers, None);
+        let reason = Reason::for_refusal(&self.request, rule, &whole);
+        self.cache.bodies.refusals.record(&self.request, reason, whole.status, whole.headers, None);
         reason
     }
 }

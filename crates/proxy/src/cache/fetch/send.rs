@@ -13,12 +13,12 @@ impl OriginFetch {
         let origins = &self.cache.origins;
         let request = &self.request;
         self.has_taken_over = false;
-        if origins.members.is_some() && self.may_take_over() {
-            let asked = Box::pin(origins.ask_former_owners(request, true, || self.outgoing()));
+        if origins.members.is_some() && self.may_ask_previous_owners() {
+            let asked = Box::pin(origins.ask_former_owners(request, true, || self.build_request()));
             let former = asked.await;
             if let Some(response) = former {
                 self.has_taken_over = true;
-                if self.stays_with_holder() {
+                if self.should_skip_local_copy() {
                     self.owner = OwnerRole::Relays;
                 }
                 return Ok(response);
@@ -29,12 +29,12 @@ impl OriginFetch {
         let is_for_owner =
             is_shared && self.owner != OwnerRole::Failed && !request.stripe.is_slice();
         let via = if is_for_owner { FirstHop::OwnerOfHead } else { FirstHop::Origin };
-        origins.send(request, self.outgoing(), via).await
+        origins.send(request, self.build_request(), via).await
     }
 
     /// Whether to relay a response from another member without storing a copy. True for imported files that are not protected from
     /// eviction. They are placed on another member when the owner lacks space, so a local copy would evict other imported files.
-    fn stays_with_holder(&self) -> bool {
+    fn should_skip_local_copy(&self) -> bool {
         let bodies = &self.cache.bodies;
         let key = self.request.key();
         bodies.origins.members.as_ref().is_some_and(|members| members.is_in_ledger(key))
@@ -44,7 +44,7 @@ impl OriginFetch {
 
     /// Whether to try the key's previous owners before the origin. False if this member has a stale response, the last response was
     /// uncacheable, or the client's cache directives may forbid it.
-    fn may_take_over(&self) -> bool {
+    fn may_ask_previous_owners(&self) -> bool {
         let request = &self.request;
         let has_directive =
             [CACHE_CONTROL, PRAGMA].iter().any(|name| request.headers.contains_key(name));
@@ -54,8 +54,8 @@ impl OriginFetch {
             && self.cache.bodies.refusals.last(request).is_none()
     }
 
-    fn outgoing(&self) -> Request<RequestBody> {
-        let mut fields = self.request.forwarded();
+    fn build_request(&self) -> Request<RequestBody> {
+        let mut fields = self.request.forwarded_headers();
         self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
         let mut outgoing = self.request.to_origin(self.request.method.clone(), fields, no_body());
         *outgoing.extensions_mut() = self.extensions.clone();

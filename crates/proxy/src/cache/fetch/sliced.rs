@@ -11,7 +11,7 @@ use crate::cache::response::CacheResult;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::reason::served::Served;
-use crate::request::mirrored::parsed;
+use crate::request::mirrored::parse_header;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::FetchState;
 use crate::shared::sharing::Grant;
@@ -23,7 +23,7 @@ const MAX_WHOLE_SLICES: u64 = 2;
 impl OriginFetch {
     /// Whether to store a cacheable response in slices. `is_too_long` means that the body is too large to cache, so the slices would only
     /// be shared among current readers.
-    pub(super) fn is_sliced(
+    pub(super) fn should_slice(
         &self,
         head: &Stored,
         response: &OriginResponse,
@@ -31,24 +31,24 @@ impl OriginFetch {
     ) -> bool {
         let request = &self.request;
         let store = &self.cache.store;
-        let (part, Some(len)) = response.extent() else { return false };
+        let (part, Some(len)) = response.range_and_total_len() else { return false };
         // A slice that is fetched later could be of another version.
         if !head.has_safe_validator() {
             return false;
         }
         let is_asked_in_slices = part.is_some() && request.range().is_none();
-        let shares_slices = || self.shares_excess() && fill::has_room_for_transient(store);
+        let shares_slices = || self.may_share_oversized() && fill::has_room_for_transient(store);
         if is_too_long && !is_asked_in_slices && !shares_slices() {
             return false;
         }
         if part.is_some() {
-            return self.plan.slices();
+            return self.plan.requests_slice();
         }
         len > MAX_WHOLE_SLICES * store.slice_len()
             && request.method == Method::GET
             && head.status() == StatusCode::OK
             && head.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes")
-            && parsed(head.headers(), &CONTENT_LENGTH) == Some(len)
+            && parse_header(head.headers(), &CONTENT_LENGTH) == Some(len)
             // An origin that has ignored a range would ignore the others.
             && request.range().is_none()
             && !request.may_expire()
@@ -64,10 +64,9 @@ impl OriginFetch {
             return false;
         };
         let store = &self.cache.store;
-        let is_complete = stale
-            .entry()
-            .and_then(StoredResponse::sliced)
-            .is_none_or(|body| (0..body.count()).all(|index| store.may_hold(&body.key(index))));
+        let is_complete = stale.entry().and_then(StoredResponse::sliced_body).is_none_or(|body| {
+            (0..body.slice_count()).all(|index| store.may_hold(&body.slice_key(index)))
+        });
         is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
 
@@ -79,13 +78,14 @@ impl OriginFetch {
         excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
-        let Ok(slices) = cache.store.new_slices(self.request.stripe.is_slice()) else {
+        let Ok(slices) = cache.store.new_slice_layout(self.request.stripe.is_slice()) else {
             return Err(Box::new(response));
         };
         let _announced = cache.bodies.fills.announce(slices.number);
         let transient = excess.map(|_| cache.store.transient.add(slices));
         let stored = self.store_head(&head, slices).await;
-        let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced()?, entry))) else {
+        let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced_body()?, entry)))
+        else {
             return Err(Box::new(response));
         };
         let request = &self.request;
@@ -93,20 +93,20 @@ impl OriginFetch {
         if request.is_warming() {
             cache.store.favor(&body.head_key);
         }
-        let part = response.extent().0;
+        let part = response.range_and_total_len().0;
         let status = match part {
-            Some(_) => self.status(response.head.status).status(response.head.status),
-            None => self.status(response.head.status),
+            Some(_) => self.cache_status(response.head.status).status(response.head.status),
+            None => self.cache_status(response.head.status),
         };
         let (status, reason) = if let Some(reason) = excess {
-            cache.bodies.refusals.note(request, reason, head.status(), &fields, Some(body.len));
+            cache.bodies.refusals.record(request, reason, head.status(), &fields, Some(body.len));
             (status, reason)
         } else {
             cache.bodies.refusals.forget(request);
-            (status.stored(), Reason::of_fetched(request, self.why, &head))
+            (status.stored(), Reason::for_fetched(request, self.why, &head))
         };
         let bytes = part.map_or(0..body.len, |part| part.bytes());
-        let slice = body.bytes(bytes.start / body.slices.len);
+        let slice = body.slice_range(bytes.start / body.slices.len);
         let is_passed = !self.plan.changes_range(request)
             && (bytes.start != slice.start
                 || bytes.end < slice.end
@@ -120,11 +120,11 @@ impl OriginFetch {
         let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first, transient);
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {
-            Some(range) if self.plan.suits(request, range.head.status) => {
+            Some(range) if self.plan.can_forward_response(request, range.head.status) => {
                 FetchStep::unshared(range, Reason::Range)
             }
             _ => FetchStep::cached(
-                Grant::caused(entry.into(), fields),
+                Grant::for_fetcher(entry.into(), fields),
                 CacheResult::new(status, Served::Miss, reason),
                 Some(FirstBytes::Sliced(enrolment)),
             ),

@@ -26,11 +26,11 @@ impl OriginFetch {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
         let stays = |stale: &CachedResponse| {
             status.as_u16() < 400
-                && self.cache.outlasts_unstored(&self.request, stale, is_forbidden)
+                && self.cache.should_retain_stale(&self.request, stale, is_forbidden)
         };
         if self.verdict == AnswerVerdict::Successor
             && is_comparable
-            && (self.request.is_personal() || !self.may_be_overtaken())
+            && (self.request.is_personal() || !self.may_be_superseded())
             && let Some(stale) = self.stale.take_if(|stale| !stays(stale))
         {
             let ends_login = self.request.is_personal() && stale.head.status().is_success();

@@ -99,7 +99,7 @@ impl OriginFetch {
     ) -> StoreFacts {
         let request = &self.request;
         let status = response.head.status;
-        let (part, len) = response.extent();
+        let (part, len) = response.range_and_total_len();
         // A copy of a personal response would outlast a refusal that only the owner has seen.
         let is_left_to_owner = self.owner == OwnerRole::Relays
             && status.is_success()
@@ -107,13 +107,16 @@ impl OriginFetch {
             || response.owner.is_some() && request.is_personal();
         // The owner of a striped response has admitted it for all members.
         let is_admitted = request.stripe.is_slice() && part.is_some();
-        let excess =
-            if is_admitted { None } else { self.excess(len, storable.is_some(), is_left_to_owner) };
+        let excess = if is_admitted {
+            None
+        } else {
+            self.oversize_reason(len, storable.is_some(), is_left_to_owner)
+        };
         // A larger owner may store it, and the next request must then go there again.
         let excess = excess.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
         let can_slice = !is_left_to_owner
             && storable.is_some_and(|(Storable::Whole(head) | Storable::Part(head, _))| {
-                self.is_sliced(head, response, excess.is_some())
+                self.should_slice(head, response, excess.is_some())
             });
         StoreFacts {
             len,
@@ -123,10 +126,12 @@ impl OriginFetch {
             is_storable_part: matches!(storable, Some(Storable::Part(..))),
             is_left_to_owner,
             can_slice,
-            asked_for_slice: self.plan.slices(),
+            asked_for_slice: self.plan.requests_slice(),
             changed_range: self.plan.changes_range(request),
-            may_share_excess: self.shares_excess() && self.is_for_client && self.stale.is_none(),
-            is_mirror_step: request.is_step(),
+            may_share_excess: self.may_share_oversized()
+                && self.is_for_client
+                && self.stale.is_none(),
+            is_mirror_step: request.is_mirror_step(),
         }
     }
 }

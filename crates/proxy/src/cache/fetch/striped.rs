@@ -29,7 +29,7 @@ use crate::upstream::OriginError;
 const MAX_UNSTRIPED_SLICES: u64 = 4;
 /// The number of test ranges that must return the same version before a body is striped. Each uses its own connection,
 /// so they may reach several servers.
-const PROBES: u64 = 3;
+const RANGE_PROBE_COUNT: u64 = 3;
 /// How long the first response is left unread while the test ranges are requested.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -56,7 +56,7 @@ impl OriginFetch {
         self.plan = plan.for_first_byte();
         let answer = self.send().await;
         let flow = match answer {
-            Ok(response) if !self.is_regardless_of_range(&response) => {
+            Ok(response) if !self.is_range_independent(&response) => {
                 match self.stripe_part(response).await {
                     Some(FetchStep::Done(obtained)) => ControlFlow::Break(obtained),
                     _ => ControlFlow::Continue(None),
@@ -69,9 +69,12 @@ impl OriginFetch {
         flow
     }
 
-    fn is_regardless_of_range(&self, response: &OriginResponse) -> bool {
+    fn is_range_independent(&self, response: &OriginResponse) -> bool {
         match response.head.status.as_u16() {
-            200 => response.stripes.is_some() || response.extent().1 == self.request.expected_len(),
+            200 => {
+                response.stripes.is_some()
+                    || response.range_and_total_len().1 == self.request.expected_len()
+            }
             status => matches!(status, 404 | 409 | 410 | 429),
         }
     }
@@ -79,7 +82,7 @@ impl OriginFetch {
     async fn stripe_part(&mut self, response: OriginResponse) -> Option<FetchStep> {
         let request = self.request.clone();
         let times = response.times;
-        let mut sent = request.sent().clone();
+        let mut sent = request.origin_headers().clone();
         self.plan.apply(&mut sent, &request, None);
         let storable = request.policy().store(
             &request.client_head().sent_as(&sent),
@@ -88,7 +91,8 @@ impl OriginFetch {
             times.received,
         );
         let Ok(Storable::Part(head, _)) = storable else { return None };
-        let stripes = self.stripes_for(&head, &response).filter(|_| !response.is_signed_in())?;
+        let stripes =
+            self.stripes_for(&head, &response).filter(|_| !response.has_connection_auth())?;
         self.stripe(head, stripes, (response.head.status, response.head.headers)).await
     }
 
@@ -102,7 +106,7 @@ impl OriginFetch {
             && !request.stripe.is_slice()
             && !request.is_personal()
             && !request.may_expire()
-            && bodies.own_limit(&request.route).is_none_or(|limit| len <= limit)
+            && bodies.configured_limit(&request.route).is_none_or(|limit| len <= limit)
             && bodies.fills.connections_for(request) > 1
             && !bodies.hints.has(request.key(), UrlHint::NoStripes)
     }
@@ -113,14 +117,14 @@ impl OriginFetch {
         head: &Stored,
         response: &OriginResponse,
     ) -> Option<StripeLayout> {
-        let len = response.extent().1.filter(|len| self.may_stripe(*len))?;
+        let len = response.range_and_total_len().1.filter(|len| self.may_stripe(*len))?;
         let slice_len = self.cache.store.slice_len();
         let hasher = self.request.hasher(head.headers(), Some(len));
         let is_from_origin = response.owner.is_none() && !self.has_taken_over;
         (hasher.is_none_or(|hasher| hasher.is_binding())
             && is_from_origin
             && !head.is_never_fresh()
-            && self.is_sliced(head, response, false))
+            && self.should_slice(head, response, false))
         .then_some(StripeLayout { len, slice_len, is_new: true })
     }
 
@@ -135,28 +139,29 @@ impl OriginFetch {
         let bodies = self.cache.bodies.clone();
         let request = self.request.clone();
         let peers = bodies.origins.members.as_ref()?;
-        let (members, room) = peers.room(stripes.slice_len).await?;
+        let (members, room) = peers.stripe_capacity(stripes.slice_len).await?;
         let share = stripes.len.div_ceil(members);
-        let has_room = peers.has_room_for_slices(request.placement())
+        let has_room = peers.has_slice_reservation(request.placement_key())
             || share <= room.min(bodies.store.largest_possible());
         if !has_room || !bodies.store.admits(&request, share, 0) {
             return None;
         }
         let fallback = OriginFallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));
-        let probes = (1..=PROBES).map(|index| has_range(&fallback, index * stripes.slice_len));
+        let probes = (1..=RANGE_PROBE_COUNT)
+            .map(|index| probe_range_support(&fallback, index * stripes.slice_len));
         if timeout(PROBE_TIMEOUT, join_all(probes)).await.ok()?.contains(&false) {
             return None;
         }
         let entry = self.store_striped_head(&fallback.head, stripes).await?;
-        let status = self.status(status);
-        let reason = Reason::of_fetched(&request, self.why, &entry.head);
+        let status = self.cache_status(status);
+        let reason = Reason::for_fetched(&request, self.why, &entry.head);
         self.publish(FetchState::Stored(entry.clone().into(), status));
         let result = CacheResult::new(status.stored(), Served::Miss, reason);
-        Some(FetchStep::cached(Grant::caused(entry.into(), fields), result, None))
+        Some(FetchStep::cached(Grant::for_fetcher(entry.into(), fields), result, None))
     }
 
     /// Handles a response in which another member sent only the headers, because the body's slices are spread across the cluster.
-    pub(super) async fn adopt(
+    pub(super) async fn adopt_striped_head(
         &mut self,
         response: OriginResponse,
         stripes: StripeLayout,
@@ -164,7 +169,7 @@ impl OriginFetch {
         let request = self.request.clone();
         let times = response.times;
         let policy = request.policy();
-        let status = self.status(response.head.status);
+        let status = self.cache_status(response.head.status);
         let storable = policy.store(
             &request.as_get(),
             &(&response.head).into(),
@@ -185,12 +190,17 @@ impl OriginFetch {
             self.publish(FetchState::Stored(entry.clone().into(), status));
             entry.into()
         } else {
-            let head =
-                Stored::restore(policy, StatusCode::OK, fields.clone(), request.sent(), times);
+            let head = Stored::restore(
+                policy,
+                StatusCode::OK,
+                fields.clone(),
+                request.origin_headers(),
+                times,
+            );
             CachedResponse::striped(head, stripes)
         };
         let result = CacheResult::new(status, Served::Miss, Reason::OtherMember);
-        FetchStep::cached(Grant::caused(response, fields), result, None)
+        FetchStep::cached(Grant::for_fetcher(response, fields), result, None)
     }
 
     async fn store_striped_head(
@@ -199,7 +209,8 @@ impl OriginFetch {
         stripes: StripeLayout,
     ) -> Option<StoredResponse> {
         let bodies = self.cache.bodies.clone();
-        let slices = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slices(true).ok()? };
+        let slices =
+            SliceLayout { len: stripes.slice_len, ..bodies.store.new_slice_layout(true).ok()? };
         let entry = self.store_head(head, slices).await?;
         bodies.refusals.forget(&self.request);
         Some(entry)
@@ -207,12 +218,14 @@ impl OriginFetch {
 }
 
 /// Tests range support by requesting the single byte at `at`. True if the origin returns a cacheable 206 of the same version.
-async fn has_range(fallback: &OriginFallback, at: u64) -> bool {
+async fn probe_range_support(fallback: &OriginFallback, at: u64) -> bool {
     let wanted = at..at + 1;
-    let Ok(response) = fallback.ask_for(&wanted, FirstHop::Origin).await else { return false };
+    let Ok(response) = fallback.request_range(&wanted, FirstHop::Origin).await else {
+        return false;
+    };
     let is_part = response.head.status == StatusCode::PARTIAL_CONTENT
-        && fallback.bytes_in(&response) == Some(wanted)
+        && fallback.range_in_response(&response) == Some(wanted)
         && fallback.has_witness_in(&response.head.headers)
-        && response.may_extend(&fallback.request, &fallback.head);
+        && response.may_update(&fallback.request, &fallback.head);
     is_part && response.body.collect().await.is_ok()
 }

@@ -45,7 +45,7 @@ pub(crate) const MAX_TEXT_BYTES: usize = 4096;
 /// The memory of an entry of a `HeaderMap`, in bytes.
 pub(crate) const FIELD_BYTES: usize = 112;
 /// The estimated size in bytes of a cached object's metadata, excluding its strings and its list of parts.
-const DESCRIPTION_BYTES: usize = 512;
+const METADATA_BYTES: usize = 512;
 
 thread_local! {
     static HOT: RefCell<Option<HotTable<Hot>>> = const { RefCell::new(None) };
@@ -136,14 +136,14 @@ impl HttpCache {
             let table = table.as_mut()?;
             let hash = url_hash(host.as_bytes(), target);
             let hot = table.find(hash, fits)?;
-            let kind = RequestKind::of(method, uri, headers)?;
+            let kind = RequestKind::classify(method, uri, headers)?;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
             let is_current = self.origins.members.as_ref().is_none_or(Peers::is_surely_current);
             let now = now();
             if !is_current
                 || hot.routes != routes.load().number
-                || hot.soft_purges != self.store.soft_purges.count()
-                || !hot.turn_to(now)
+                || hot.soft_purges != self.store.soft_purges.update_count()
+                || !hot.update_age(now)
             {
                 return None;
             }
@@ -154,7 +154,7 @@ impl HttpCache {
 }
 
 /// Adds a fresh response to this thread's hot table, where [`HttpCache::find_hot`] finds it.
-pub(crate) fn note(
+pub(crate) fn insert_response(
     cache: &HttpCache,
     request: &ProxyRequest,
     variants: Option<&(Arc<VariantList>, Known)>,
@@ -164,15 +164,16 @@ pub(crate) fn note(
         return;
     };
     if request.client.is_member
-        || request.is_step()
-        || RequestKind::of(&request.method, &request.uri, &request.headers).is_none()
+        || request.is_mirror_step()
+        || RequestKind::classify(&request.method, &request.uri, &request.headers).is_none()
     {
         return;
     }
     let head = grant.head();
     let host = &request.original.host;
     let target = request.original.path_and_query.as_str();
-    let varied = if head.varies() { varied(head, &request.headers) } else { Box::default() };
+    let varied =
+        if head.varies() { collect_vary_values(head, &request.headers) } else { Box::default() };
     // With several `Vary` fields, a newer variant may fit another request better.
     let is_the_only_fit = variants.is_none_or(|(variants, _)| variants.sets.len() == 1);
     let is_personal = varied.iter().any(|(name, _)| name == FORWARDED || name == "x-forwarded-for")
@@ -181,9 +182,9 @@ pub(crate) fn note(
         varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
     let request_text = host.len() + target.len() + values;
     // Read before the rules, because a purge may have come since the lookup.
-    let soft_purges = cache.store.soft_purges.count();
+    let soft_purges = cache.store.soft_purges.update_count();
     if !is_the_only_fit
-        || cache.store.soft_purges.marked(request.key(), head, || None).is_some()
+        || cache.store.soft_purges.stale_copy_if_purged(request.key(), head, || None).is_some()
         || is_personal
         || object.is_empty()
         || head.status() != StatusCode::OK
@@ -221,7 +222,7 @@ pub(crate) fn note(
 
 /// Creates one thread's table of recent responses, sized to that thread's share of the memory budget.
 pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
-    HotTable::new((ALL_THREADS_BYTES / cache.origins.threads()).max(MIN_THREAD_BYTES))
+    HotTable::new((ALL_THREADS_BYTES / cache.origins.thread_count()).max(MIN_THREAD_BYTES))
 }
 
 /// Returns the interval (Unix milliseconds) in which `Age` and `Cache-Status` stay unchanged, and the hit's `Cache-Status` value. `None` if
@@ -246,7 +247,7 @@ impl FreshSource {
 
     /// Creates a handle to the cached response in `grant`. Returns `None` if the response is not stored as one object, has `Vary` variants,
     /// is stale, or must be revalidated on each use.
-    pub(crate) fn of(found: &LookupCandidate, grant: &Grant) -> Option<Self> {
+    pub(crate) fn from_grant(found: &LookupCandidate, grant: &Grant) -> Option<Self> {
         let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
             return None;
         };
@@ -262,7 +263,10 @@ impl FreshSource {
 }
 
 /// Returns each header name in the response's `Vary`, with its value in `request`.
-fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<HeaderValue>)]> {
+fn collect_vary_values(
+    head: &Stored,
+    request: &HeaderMap,
+) -> Box<[(HeaderName, Option<HeaderValue>)]> {
     let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
     // Copies, because the originals are slices of the connection's read buffer.
     let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
@@ -275,7 +279,7 @@ fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<Header
 impl RequestKind {
     /// Classifies a request. Returns `None` if the request needs a full cache lookup, for example because it has duplicate headers or comes
     /// from another member.
-    fn of(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
+    fn classify(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
         // A host in the target goes before the field, and only the first line of a field is compared.
         if !matches!(*method, Method::GET | Method::HEAD)
             || uri.authority().is_some()
@@ -329,9 +333,9 @@ impl Hot {
             Answer::Whole if request.method == Method::GET => {
                 (StatusCode::OK, self.fields.clone(), 0..len)
             }
-            Answer::Whole => (StatusCode::OK, self.with(CONTENT_LENGTH, len.into()), 0..0),
+            Answer::Whole => (StatusCode::OK, self.headers_with(CONTENT_LENGTH, len.into()), 0..0),
             Answer::Part(range) => {
-                let mut fields = self.with(CONTENT_RANGE, content_range(&range, len));
+                let mut fields = self.headers_with(CONTENT_RANGE, content_range(&range, len));
                 remove_checksums(&mut fields);
                 (StatusCode::PARTIAL_CONTENT, fields, range)
             }
@@ -361,7 +365,7 @@ impl Hot {
     }
 
     /// Returns a copy of the response headers with `name` set to `value`.
-    fn with(&self, name: HeaderName, value: HeaderValue) -> HeaderMap {
+    fn headers_with(&self, name: HeaderName, value: HeaderValue) -> HeaderMap {
         let mut fields = self.fields.clone();
         fields.insert(name, value);
         fields
@@ -382,7 +386,7 @@ impl Hot {
     }
 
     /// Updates `Age` and `Cache-Status` if they are out of date. Returns `false` if the response is no longer fresh.
-    fn turn_to(&mut self, now: Timestamp) -> bool {
+    fn update_age(&mut self, now: Timestamp) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
@@ -398,7 +402,7 @@ impl Hot {
 
 /// Estimates the memory in bytes used by a stored response's headers and object metadata.
 fn weight_of(head: &Stored, object: &Object) -> usize {
-    let fixed = size_of::<Stored>() + DESCRIPTION_BYTES;
+    let fixed = size_of::<Stored>() + METADATA_BYTES;
     let texts = object.attributes().len() + object.meta().key.len();
     // The description lists the parts, with at most 64 bytes for each MiB.
     let parts = usize::try_from(object.len() >> 14).unwrap_or(usize::MAX / 2);

@@ -72,12 +72,12 @@ impl<T> HotTable<T> {
         }
         self.bytes += bytes as usize;
         let value = Box::new(make());
-        self.slots[at] = Some(HotSlot { hash: short(hash), is_used: false, bytes, value });
+        self.slots[at] = Some(HotSlot { hash: short_hash(hash), is_used: false, bytes, value });
     }
 
     fn position(&self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<usize> {
         let first = self.first_of_set(hash);
-        let is_it = |slot: &HotSlot<T>| slot.hash == short(hash) && fits(&slot.value);
+        let is_it = |slot: &HotSlot<T>| slot.hash == short_hash(hash) && fits(&slot.value);
         let set = &self.slots[first..first + WAYS];
         Some(first + set.iter().position(|slot| slot.as_ref().is_some_and(is_it))?)
     }
@@ -103,7 +103,7 @@ impl<T> HotTable<T> {
 }
 
 /// Returns the top 16 bits of `hash`, which each slot stores for a quick comparison.
-fn short(hash: u64) -> u16 {
+fn short_hash(hash: u64) -> u16 {
     (hash >> 48) as u16
 }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use straightway_caching::Stored;
 use tokio::time::timeout;
 
-use super::source::{ANY_STORED, fields_for};
+use super::source::{ONLY_IF_CACHED_ANY_AGE, slice_request_headers};
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
@@ -20,7 +20,7 @@ use crate::checksums::SliceSum;
 use crate::origin::peers::ask_stored;
 use crate::ranges::range_field;
 use crate::request::ProxyRequest;
-use crate::request::stripe::{STRIPE, StripeLayout, StripeRole};
+use crate::request::stripe::{STRIPE_ROLE_HEADER, StripeLayout, StripeRole};
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
@@ -84,19 +84,21 @@ pub(super) struct UnverifiedSlices {
 impl HttpCache {
     /// The body of a response, if it is striped over the members of a cluster.
     pub(crate) fn striped_body(&self, entry: &StoredResponse) -> Option<SlicedBody> {
-        entry.is_striped().then(|| entry.sliced().filter(|_| self.origins.members.is_some()))?
+        entry
+            .is_striped()
+            .then(|| entry.sliced_body().filter(|_| self.origins.members.is_some()))?
     }
 
     /// Asks all members which slices they store, and returns the union. For a `warm` request, members also flush those slices and evict
     /// them last.
-    pub(crate) async fn survey(
+    pub(crate) async fn query_held_slices(
         &self,
         request: &ProxyRequest,
         head: &Stored,
         stripes: StripeLayout,
     ) -> HeldSlices {
-        let mut all = HeldSlices::none(head, stripes);
-        for answer in self.call(request, head, StripeRole::Survey, |_| true).await {
+        let mut all = HeldSlices::empty(head, stripes);
+        for answer in self.call_members(request, head, StripeRole::Survey, |_| true).await {
             all.add(&answer.held);
         }
         all
@@ -104,18 +106,18 @@ impl HttpCache {
 
     /// Calls the members that `is_chosen` accepts, and returns the answers that arrive. `is_chosen` gets `None` for
     /// this member.
-    pub(super) async fn call(
+    pub(super) async fn call_members(
         &self,
         request: &ProxyRequest,
         head: &Stored,
         role: StripeRole,
         is_chosen: impl Fn(Option<u64>) -> bool,
     ) -> Vec<CallAnswer> {
-        let mut fields = fields_for(request, head);
-        fields.insert(CACHE_CONTROL, ANY_STORED);
+        let mut fields = slice_request_headers(request, head);
+        fields.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
         // A member of an earlier version takes an unknown call for a request of the body.
         fields.insert(RANGE, range_field(&(0..1)));
-        let mut call = request.derived(Method::GET, fields);
+        let mut call = request.subrequest(Method::GET, fields);
         call.stripe = role;
         let call = &call;
         let origins = &self.origins;
@@ -124,13 +126,16 @@ impl HttpCache {
         let client = &origins.client_for(call).another();
         let is_slow = call.is_warming() || role == StripeRole::Checksums;
         let limit = if is_slow { WARM_TIMEOUT } else { CALL_TIMEOUT };
-        let mut others = members.others(&call.route.settings);
+        let mut others = members.other_members(&call.route.settings);
         others.retain(|(id, _)| is_chosen(Some(*id)));
         let of_others = others.into_iter().map(|member| async move {
             let answer = async {
                 let outgoing = call.to_member(&call.as_outgoing());
                 let response = ask_stored(members, client, &member, outgoing).await?;
-                let body = response.headers().contains_key(STRIPE).then(|| response.into_body())?;
+                let body = response
+                    .headers()
+                    .contains_key(STRIPE_ROLE_HEADER)
+                    .then(|| response.into_body())?;
                 let bytes = Limited::new(body, MAX_ANSWER_BYTES).collect().await.ok()?.to_bytes();
                 Some(CallAnswer { member: Some(member.0), ..serde_json::from_slice(&bytes).ok()? })
             };
@@ -138,7 +143,8 @@ impl HttpCache {
         });
         let of_others = join_all(of_others);
         let local = is_chosen(None).then_some(call);
-        let (local, others) = tokio::join!(async { self.carry_out(local?).await }, of_others);
+        let (local, others) =
+            tokio::join!(async { self.execute_stripe_call(local?).await }, of_others);
         others.into_iter().chain([local]).flatten().collect()
     }
 
@@ -148,26 +154,26 @@ impl HttpCache {
         request: &'a ProxyRequest,
     ) -> BoxFuture<'a, ProxyResponse> {
         Box::pin(async move {
-            let held = self.carry_out(request).await;
-            let mut response = ProxyResponse::without_content(request);
+            let held = self.execute_stripe_call(request).await;
+            let mut response = ProxyResponse::no_content(request);
             if let Some(text) = held.and_then(|held| serde_json::to_vec(&held).ok()) {
                 *response.head.status_mut() = StatusCode::OK;
                 response
                     .head
                     .headers_mut()
-                    .extend(request.stripe.to_value().map(|role| (STRIPE, role)));
-                response.body = ProxyBody::Stream(Delivery::of(Bytes::from(text)));
+                    .extend(request.stripe.to_value().map(|role| (STRIPE_ROLE_HEADER, role)));
+                response.body = ProxyBody::Stream(Delivery::from_bytes(Bytes::from(text)));
             }
             response
         })
     }
 
-    async fn carry_out(&self, call: &ProxyRequest) -> Option<CallAnswer> {
+    async fn execute_stripe_call(&self, call: &ProxyRequest) -> Option<CallAnswer> {
         let bodies = &self.bodies;
         let store = self.store.uncounted();
         match call.stripe {
             StripeRole::WrongDigest | StripeRole::Damaged => bodies.note_wrong_bytes(call),
-            StripeRole::Outdated => bodies.hints.note(call.key(), UrlHint::NoStripes),
+            StripeRole::Outdated => bodies.hints.insert(call.key(), UrlHint::NoStripes),
             _ => {}
         }
         if call.stripe == StripeRole::WrongDigest
@@ -176,13 +182,15 @@ impl HttpCache {
         {
             check.send_modify(|progress| progress.failures += 1);
         }
-        let body = self.look_up_in(&store, call, true).await.response?.entry()?.sliced()?;
+        let body = self.look_up_in(&store, call, true).await.response?.entry()?.sliced_body()?;
 
         match call.stripe {
-            StripeRole::Survey | StripeRole::Checksums => return self.report(call, body).await,
+            StripeRole::Survey | StripeRole::Checksums => {
+                return self.report_held_slices(call, body).await;
+            }
             StripeRole::RightSums => {
                 let held = store.held_slices(&body);
-                let right_sums = store.right_sums(&body).await;
+                let right_sums = store.verified_sums(&body).await;
                 return Some(CallAnswer {
                     held,
                     unverified: None,
@@ -195,7 +203,7 @@ impl HttpCache {
                 store.note_verified(call.policy(), &body, until_ms).await;
             }
             _ if !body.slices.is_striped => {}
-            StripeRole::WrongDigest => store.remove_wrong(&body).await,
+            StripeRole::WrongDigest => store.remove_corrupt(&body).await,
             // The missing slices of a kept body may be on a member that returns.
             StripeRole::Outdated if !store.is_kept(call.key()) => store.remove_sliced(&body).await,
             _ => {}
@@ -203,7 +211,11 @@ impl HttpCache {
         None
     }
 
-    async fn report(&self, call: &ProxyRequest, body: SlicedBody) -> Option<CallAnswer> {
+    async fn report_held_slices(
+        &self,
+        call: &ProxyRequest,
+        body: SlicedBody,
+    ) -> Option<CallAnswer> {
         let store = &self.store;
         drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
         let held = store.held_slices(&body);
@@ -220,13 +232,13 @@ impl HttpCache {
                 unverified = Some(Box::pin(self.checksums(&body, until_ms)).await?);
             }
         }
-        let rank = self.rank_for(call, &body, &held);
+        let rank = self.digest_check_rank(call, &body, &held);
         Some(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
     }
 
     /// Returns this member's priority for hashing the body. `None` unless `call` asks for checksums and a local digest check is running.
     /// Also wakes that check if it is sleeping, because the calling member may wait for its result.
-    fn rank_for(
+    fn digest_check_rank(
         &self,
         call: &ProxyRequest,
         body: &SlicedBody,
@@ -254,7 +266,7 @@ impl HttpCache {
             let slice = store.pin_slice(body, index).await?;
             let sum = match stored_sum(&slice) {
                 Some(sum) => sum,
-                None => self.read_sum(StoredResponse::of(slice)?).await?,
+                None => self.compute_slice_checksum(StoredResponse::from_object(slice)?).await?,
             };
             sums.push((usize::try_from(index).ok()?, sum));
         }
@@ -263,10 +275,10 @@ impl HttpCache {
     }
 
     /// Computes a slice's checksum by reading it. Used for slices stored without a checksum.
-    async fn read_sum(&self, slice: StoredResponse) -> Option<u32> {
+    async fn compute_slice_checksum(&self, slice: StoredResponse) -> Option<u32> {
         let mut sum = SliceSum::new();
         let mut rest = 0..slice.len();
-        let mut pieces = pin!(self.store.uncounted().bytes_of(slice));
+        let mut pieces = pin!(self.store.uncounted().stream_body(slice));
         while !rest.is_empty() {
             let bytes = pieces.next().await?;
             sum.update(&bytes);
@@ -283,7 +295,7 @@ impl HttpCache {
             fill.state.lock().fetched.values().map(|slice| slice.body.clone()).collect();
         for slice in slices {
             if all || slice.has_ended() {
-                slice.is_stored().await;
+                slice.wait_until_stored().await;
             }
         }
     }

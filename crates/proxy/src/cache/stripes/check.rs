@@ -21,10 +21,10 @@ use super::calls::{CallAnswer, SUMS_PER_CALL, UnverifiedSlices};
 use super::source::StripeSource;
 use super::verified::VerifiedRead;
 use crate::body::fallback::OriginFallback;
-use crate::body::fill::reader::RANGE_VERDICT_TIMEOUT;
+use crate::body::fill::reader::RANGE_DIGEST_TIMEOUT;
 use crate::checksums::SliceSum;
 use crate::request::WARMING;
-use crate::request::mirrored::DIGEST;
+use crate::request::mirrored::DIGEST_HEADER;
 use crate::request::stripe::StripeRole;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
@@ -32,15 +32,15 @@ use crate::upstream::OriginError;
 
 /// The delays in seconds between polls of the members while a body is incomplete. Its last slices may still be arriving after a reader has
 /// finished.
-const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
+const POLL_DELAYS_SECS: [u64; 5] = [1, 2, 4, 8, 16];
 /// The cooldown after a digest check found the body incomplete. During the cooldown, reading stored slices starts no new check.
-const SHORT_REST: Duration = Duration::from_secs(1);
+const INCOMPLETE_COOLDOWN: Duration = Duration::from_secs(1);
 /// The cooldown after the digest check of a complete body. During the cooldown, reading stored slices starts no new check.
-const LONG_REST: Duration = Duration::from_mins(1);
+const COMPLETE_COOLDOWN: Duration = Duration::from_mins(1);
 /// The initial interval for polling whether another member has finished verifying the body.
-const TURN_PAUSE: Duration = Duration::from_millis(250);
+const PEER_CHECK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a member waits for another member to verify the body before it verifies the body itself.
-const TURN_TIMEOUT: Duration = Duration::from_mins(10);
+const PEER_CHECK_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// A reader's handle to the digest check of a striped body. Dropping it requests a check if one is due, even if the client disconnected.
 pub(super) struct ReaderCheck {
@@ -74,10 +74,10 @@ struct CheckTask {
 impl ReaderCheck {
     /// Registers a reader with the body's digest check. Returns `None` if the body has no expected digest.
     pub(super) fn new(source: &Arc<StripeSource>, is_whole: bool) -> Option<Self> {
-        let sums = Some(BodySums::hashing(source)?).filter(|_| is_whole);
+        let sums = Some(BodySums::background_hasher(source)?).filter(|_| is_whole);
         let OriginFallback { request, head, .. } = &source.fallback;
-        let version = (head.headers().get(DIGEST), source.stripes.slice_len);
-        let progress = source.cache.checks.of(request.key(), &version);
+        let version = (head.headers().get(DIGEST_HEADER), source.stripes.slice_len);
+        let progress = source.cache.checks.get_or_create(request.key(), &version);
         progress.send_modify(|state| state.whole_readers += usize::from(is_whole));
         let failures = progress.borrow().failures;
         Some(Self { source: source.clone(), progress, sums, failures, has_hashed: false })
@@ -85,7 +85,7 @@ impl ReaderCheck {
 
     /// Disables hashing if every slice is already verified on some member, and returns a cheaper checksum comparison to use instead. Call
     /// it before the first byte.
-    pub(super) async fn trust_members(&mut self) -> Option<VerifiedRead> {
+    pub(super) async fn use_verified_checksums(&mut self) -> Option<VerifiedRead> {
         if self.sums.is_none() || self.source.stripes.is_new {
             return None;
         }
@@ -106,7 +106,10 @@ impl ReaderCheck {
         let OriginFallback { bodies, request, head, .. } = &self.source.fallback;
         self.progress.send_modify(|state| state.has_new_slice = true);
         let error = bodies.note_damage(request);
-        self.source.cache.call(request, head, StripeRole::Damaged, |member| member.is_some()).await;
+        self.source
+            .cache
+            .call_members(request, head, StripeRole::Damaged, |member| member.is_some())
+            .await;
         error
     }
 
@@ -115,7 +118,7 @@ impl ReaderCheck {
         if let Some(sums) = &mut self.sums {
             let sums = sums.finish().await.map_err(OriginError::broken)?;
             self.has_hashed = true;
-            return sums.judge(&self.source, &self.progress).await;
+            return sums.check_digest(&self.source, &self.progress).await;
         }
         let mut progress = self.progress.subscribe();
         let failures = self.failures;
@@ -128,7 +131,7 @@ impl ReaderCheck {
         if may_complete {
             let asked = progress.borrow().asked;
             let verdict = progress.wait_for(|state| state.answered >= asked || !state.is_running);
-            drop(timeout(RANGE_VERDICT_TIMEOUT, verdict).await);
+            drop(timeout(RANGE_DIGEST_TIMEOUT, verdict).await);
         }
         if progress.borrow().failures == failures { Ok(()) } else { Err(OriginError::WrongDigest) }
     }
@@ -165,7 +168,7 @@ impl Drop for ReaderCheck {
 }
 
 impl BodySums {
-    fn hashing(source: &StripeSource) -> Option<BackgroundHasher<Self>> {
+    fn background_hasher(source: &StripeSource) -> Option<BackgroundHasher<Self>> {
         let sums = Self {
             hasher: source.fallback.hasher()?,
             slice_len: usize::try_from(source.stripes.slice_len).unwrap_or(usize::MAX),
@@ -192,14 +195,14 @@ impl BodySums {
     }
 
     /// Checks the digest after the last byte. Records the slice checksums if it matches, and removes the body otherwise.
-    async fn judge(
+    async fn check_digest(
         mut self,
         source: &Arc<StripeSource>,
         progress: &watch::Sender<CheckProgress>,
     ) -> Result<(), OriginError> {
         let OriginFallback { bodies, request, .. } = &source.fallback;
         if bodies.verify(request, &self.hasher).is_err() {
-            return Err(reject(source, progress).await);
+            return Err(discard_corrupt_body(source, progress).await);
         }
         let sums = self.finished.iter().copied().chain([self.current.take()]).collect();
         progress.send_modify(|state| {
@@ -216,7 +219,7 @@ impl CheckTask {
         let request = &reader.fallback.request;
         let mut fields = request.headers.clone();
         fields.remove(WARMING);
-        fallback.request = Arc::new(request.derived(Method::GET, fields));
+        fallback.request = Arc::new(request.subrequest(Method::GET, fields));
         let source = StripeSource {
             cache: reader.cache.clone(),
             fallback,
@@ -241,18 +244,20 @@ impl CheckTask {
                 asked = state.asked;
                 state.stage = CheckStage::Surveying;
                 if std::mem::take(&mut state.has_new_slice) {
-                    pauses = Some(PAUSES_S.into_iter());
+                    pauses = Some(POLL_DELAYS_SECS.into_iter());
                 }
             });
-            let is_whole = source.cache.survey(request, head, source.stripes).await.is_whole();
+            let is_whole =
+                source.cache.query_held_slices(request, head, source.stripes).await.is_whole();
             if is_whole {
                 pauses = None;
                 Box::pin(self.verify()).await;
             }
             let pause = pauses.as_mut().and_then(Iterator::next).map(Duration::from_secs);
             self.progress.send_modify(|state| {
-                state.rests_until =
-                    Some(Instant::now() + if is_whole { LONG_REST } else { SHORT_REST });
+                state.rests_until = Some(
+                    Instant::now() + if is_whole { COMPLETE_COOLDOWN } else { INCOMPLETE_COOLDOWN },
+                );
                 self.is_running = pause.is_some() || state.asked > asked;
                 state.answered = asked;
                 state.is_running = self.is_running;
@@ -287,10 +292,10 @@ impl CheckTask {
             let mut is_done = true;
             for CallAnswer { unverified, member, .. } in answers {
                 let Some(slices) = unverified else { continue };
-                self.compare(&slices).await?;
+                self.compare_checksums(&slices).await?;
                 let role =
                     StripeRole::Verified { number: slices.number, until_ms: slices.until_ms };
-                cache.call(request, head, role, |candidate| candidate == member).await;
+                cache.call_members(request, head, role, |candidate| candidate == member).await;
                 is_done &= slices.is_last;
             }
             if is_done {
@@ -308,9 +313,10 @@ impl CheckTask {
         let began = Instant::now();
         let mut has_waited = false;
         loop {
-            let mut answers = cache.call(request, head, StripeRole::Checksums, |_| true).await;
-            let mut reported = HeldSlices::none(head, *stripes);
-            answers.retain(|answer| answer.held.is_version_of(&reported));
+            let mut answers =
+                cache.call_members(request, head, StripeRole::Checksums, |_| true).await;
+            let mut reported = HeldSlices::empty(head, *stripes);
+            answers.retain(|answer| answer.held.is_same_version(&reported));
             for answer in &answers {
                 reported.add(&answer.held);
             }
@@ -320,18 +326,18 @@ impl CheckTask {
             let ranked = answers.iter().filter_map(|answer| Some((answer.rank?, answer.member)));
             if ranked.max().is_none_or(|(_, member)| member.is_none())
                 || self.progress.borrow().right_sums.is_some()
-                || began.elapsed() > TURN_TIMEOUT
+                || began.elapsed() > PEER_CHECK_TIMEOUT
             {
                 self.progress.send_modify(|progress| progress.stage = CheckStage::Verifying);
                 return Some((answers, reported));
             }
             self.progress.send_modify(|progress| progress.stage = CheckStage::Waiting);
             has_waited = true;
-            sleep(TURN_PAUSE + began.elapsed() / 10).await;
+            sleep(PEER_CHECK_POLL_INTERVAL + began.elapsed() / 10).await;
         }
     }
 
-    async fn compare(&self, slices: &UnverifiedSlices) -> Option<()> {
+    async fn compare_checksums(&self, slices: &UnverifiedSlices) -> Option<()> {
         if self.progress.borrow().right_sums.is_none() {
             self.hash().await?;
         }
@@ -341,13 +347,13 @@ impl CheckTask {
         }
         let OriginFallback { bodies, request, .. } = &self.source.fallback;
         bodies.note_wrong_digest(request);
-        reject(&self.source, &self.progress).await;
+        discard_corrupt_body(&self.source, &self.progress).await;
         None
     }
 
     /// Reads the whole body from the members, and hashes it off the network thread.
     async fn hash(&self) -> Option<()> {
-        let mut sums = BodySums::hashing(&self.source)?.in_long_batches();
+        let mut sums = BodySums::background_hasher(&self.source)?.in_long_batches();
         let stripes = self.source.stripes;
         let mut at = 0;
         while at < stripes.len {
@@ -361,7 +367,7 @@ impl CheckTask {
                 return None;
             }
         }
-        sums.finish().await.ok()?.judge(&self.source, &self.progress).await.ok()
+        sums.finish().await.ok()?.check_digest(&self.source, &self.progress).await.ok()
     }
 }
 
@@ -374,7 +380,7 @@ impl Drop for CheckTask {
 }
 
 /// Removes a corrupt body from all members, and aborts this member's range responses for it.
-async fn reject(
+async fn discard_corrupt_body(
     source: &Arc<StripeSource>,
     progress: &watch::Sender<CheckProgress>,
 ) -> OriginError {
@@ -389,7 +395,7 @@ pub(super) async fn remove_everywhere(source: &Arc<StripeSource>, why: StripeRol
     let source = source.clone();
     let removal = tokio::spawn(async move {
         let OriginFallback { request, head, .. } = &source.fallback;
-        source.cache.call(request, head, why, |_| true).await;
+        source.cache.call_members(request, head, why, |_| true).await;
     });
     drop(removal.await);
 }

@@ -24,9 +24,9 @@ use crate::request::ProxyRequest;
 use crate::request::stripe::{StripeLayout, StripeRole};
 
 /// Maximum number of slices that are fetched ahead of a reader.
-const MAX_AHEAD: usize = 32;
+const MAX_READ_AHEAD_SLICES: usize = 32;
 /// Maximum number of retries when reading a slice fails at the same offset.
-const MAX_BREAKS: u32 = 2;
+const MAX_READ_RETRIES: u32 = 2;
 
 /// Reads a range of one version of a striped body.
 pub(in crate::cache) struct StripeReader {
@@ -66,20 +66,20 @@ impl HttpCache {
         let mut reader = Box::new(StripeReader::new(self, request, (head, stripes), range));
         Box::pin(async move {
             let source = reader.source.clone();
-            let mut indices = reader.indices();
+            let mut indices = reader.remaining_slices();
             // The caller of a request for verified slices has another source for the rest.
             if !reader.may_ask_origin
                 && !source.fallback.request.needs_verified
                 && indices.end - indices.start > 1
             {
                 let OriginFallback { request, head, .. } = &source.fallback;
-                let held = source.cache.survey(request, head, stripes).await;
+                let held = source.cache.query_held_slices(request, head, stripes).await;
                 if !indices.all(|index| held.has(index)) {
                     return None;
                 }
             }
             if let Some(check) = &mut reader.check {
-                reader.verified = check.trust_members().await;
+                reader.verified = check.use_verified_checksums().await;
             }
             // Before any other slice is requested, which might take the last connection that the origin allows.
             reader.open = Some(reader.open_slice().await.ok()?);
@@ -123,7 +123,7 @@ impl StripeReader {
             breaks: 0,
             ahead: VecDeque::new(),
             asked_until: 0,
-            window: if is_read_only { 0 } else { connections.min(MAX_AHEAD) },
+            window: if is_read_only { 0 } else { connections.min(MAX_READ_AHEAD_SLICES) },
             may_ask_origin,
         }
     }
@@ -142,11 +142,11 @@ impl StripeReader {
             }
             Ok(next?.map(|bytes| (bytes, (plain, completing))))
         });
-        Delivery::of_stream(bytes, Some(len))
+        Delivery::from_stream(bytes, Some(len))
     }
 
     /// The slices that are still to be read.
-    fn indices(&self) -> Range<u64> {
+    fn remaining_slices(&self) -> Range<u64> {
         let len = self.source.stripes.slice_len;
         self.rest.start / len..self.rest.end.div_ceil(len)
     }
@@ -165,8 +165,8 @@ impl StripeReader {
                         return Ok(Some(new));
                     }
                 }
-                Some(Err(error)) if self.breaks >= MAX_BREAKS => return Err(error),
-                None if self.breaks >= MAX_BREAKS => return Err(ProxyError::NotStored),
+                Some(Err(error)) if self.breaks >= MAX_READ_RETRIES => return Err(error),
+                None if self.breaks >= MAX_READ_RETRIES => return Err(ProxyError::NotStored),
                 // The end of a slice counts too, and the first byte of the next one resets the count.
                 _ => {
                     self.open = None;
@@ -207,15 +207,15 @@ impl StripeReader {
         };
         // The members may send the next slice again, unless the version is gone or this request fetches none.
         let is_final = refusal == SliceRefusal::Outdated || self.source.is_read_only;
-        let bytes = if is_final { self.rest.clone() } else { self.in_slice() };
+        let bytes = if is_final { self.rest.clone() } else { self.remaining_in_slice() };
         let fallback = self.source.fallback.clone();
         let progress = BodyProgress::new(bytes);
-        let stream = OriginStream::taking_over(fallback, progress, None, OnOutage::Wait).await?;
-        Ok(Delivery::passing(stream, None))
+        let stream = OriginStream::resume_from(fallback, progress, None, OnOutage::Wait).await?;
+        Ok(Delivery::from_origin(stream, None))
     }
 
     async fn open_slice(&mut self) -> Result<Delivery, SliceRefusal> {
-        let index = self.indices().start;
+        let index = self.remaining_slices().start;
         let mut is_use = true;
         if let Some((_, task)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
             match task.await {
@@ -226,12 +226,12 @@ impl StripeReader {
             }
         }
         if let Some(verified) = &mut self.verified
-            && let Some(slice) = verified.open_own(&self.source, &mut self.rest).await
+            && let Some(slice) = verified.open_local(&self.source, &mut self.rest).await
         {
             self.fetch_ahead();
             return Ok(slice);
         }
-        let opened = self.source.open(&self.in_slice(), is_use).await;
+        let opened = self.source.open(&self.remaining_in_slice(), is_use).await;
         match opened.as_ref().err().copied() {
             None => self.fetch_ahead(),
             Some(SliceRefusal::Outdated) if !self.source.is_read_only => {
@@ -243,13 +243,13 @@ impl StripeReader {
     }
 
     /// The bytes that are still to be read in the current slice.
-    fn in_slice(&self) -> Range<u64> {
-        let end = (self.indices().start + 1).saturating_mul(self.source.stripes.slice_len);
+    fn remaining_in_slice(&self) -> Range<u64> {
+        let end = (self.remaining_slices().start + 1).saturating_mul(self.source.stripes.slice_len);
         self.rest.start..end.min(self.rest.end)
     }
 
     fn fetch_ahead(&mut self) {
-        let indices = self.indices();
+        let indices = self.remaining_slices();
         let next = self.asked_until.max(indices.start + 1)..indices.end;
         for index in next.take(self.window.saturating_sub(self.ahead.len())) {
             let task = tokio::spawn(Box::pin(self.source.clone().fetch_ahead(index)));

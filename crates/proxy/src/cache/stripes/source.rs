@@ -16,14 +16,14 @@ use crate::ranges::range_field;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::stripe::{StripeLayout, StripeRole};
-use crate::request::{CONDITIONS, ProxyRequest};
+use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 
 /// The `Cache-Control` request value that accepts a cached slice of any age. This is safe because the response's freshness has already been
 /// checked, and each slice must have the same version as that response.
-const ANY_AGE: HeaderValue = HeaderValue::from_static("max-stale=2147483647");
-pub(super) const ANY_STORED: HeaderValue =
+const ACCEPT_ANY_AGE: HeaderValue = HeaderValue::from_static("max-stale=2147483647");
+pub(super) const ONLY_IF_CACHED_ANY_AGE: HeaderValue =
     HeaderValue::from_static("only-if-cached, max-stale=2147483647");
-const VALIDATED: HeaderValue = HeaderValue::from_static("no-cache");
+const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// Fetches the slices of a striped body (one that is spread across members) on behalf of one client request.
 pub(super) struct StripeSource {
@@ -57,10 +57,11 @@ impl StripeSource {
     pub(super) async fn fetch_ahead(self: Arc<Self>, index: u64) -> Result<bool, SliceRefusal> {
         let start = index * self.stripes.slice_len;
         let bytes = start..start + 1;
-        let response = self.ask(self.request(&bytes, false, ANY_AGE), false).await;
+        let response =
+            self.send_and_record_miss(self.request(&bytes, false, ACCEPT_ANY_AGE), false).await;
         let was_stored =
             response.as_ref().is_some_and(|response| response.result.served.is_from_cache());
-        let mut body = self.examine(response, &bytes)?;
+        let mut body = self.extract_matching_body(response, &bytes)?;
         // A connection is only kept after the end of its response.
         while let Some(Ok(_)) = futures_util::StreamExt::next(&mut body).await {}
         Ok(was_stored)
@@ -73,17 +74,22 @@ impl StripeSource {
         bytes: &Range<u64>,
         is_use: bool,
     ) -> Result<Delivery, SliceRefusal> {
-        let request =
-            self.request(bytes, is_use, if self.is_read_only { ANY_STORED } else { ANY_AGE });
+        let request = self.request(
+            bytes,
+            is_use,
+            if self.is_read_only { ONLY_IF_CACHED_ANY_AGE } else { ACCEPT_ANY_AGE },
+        );
         if request.needs_verified {
             return Box::pin(self.open_if_verified(request, bytes)).await;
         }
         let is_hot = self.is_hot(&request, bytes) && !self.is_read_only;
-        let mut opened = self.examine(self.ask(request, is_hot).await, bytes);
+        let mut opened =
+            self.extract_matching_body(self.send_and_record_miss(request, is_hot).await, bytes);
         // The owner of the slice may still have an earlier version.
         if matches!(opened, Err(SliceRefusal::Outdated)) && !self.is_read_only {
-            let request = self.request(bytes, is_use, VALIDATED);
-            opened = self.examine(self.ask(request, false).await, bytes);
+            let request = self.request(bytes, is_use, NO_CACHE);
+            opened =
+                self.extract_matching_body(self.send_and_record_miss(request, false).await, bytes);
         }
         opened
     }
@@ -95,24 +101,31 @@ impl StripeSource {
         request: Arc<ProxyRequest>,
         bytes: &Range<u64>,
     ) -> Result<Delivery, SliceRefusal> {
-        let slice = self.examine(self.ask(request.clone(), false).await, bytes)?;
+        let slice = self.extract_matching_body(
+            self.send_and_record_miss(request.clone(), false).await,
+            bytes,
+        )?;
         if self.is_hot(&request, bytes)
-            && !self.is_read_here(&request, false).await
-            && self.is_read_here(&request, true).await
+            && !self.should_read_locally(&request, false).await
+            && self.should_read_locally(&request, true).await
         {
             let start = bytes.start - bytes.start % self.stripes.slice_len;
-            self.cache.copy_in_background(self.request(&(start..start + 1), false, ANY_AGE));
+            self.cache.copy_in_background(self.request(&(start..start + 1), false, ACCEPT_ANY_AGE));
         }
         Ok(slice)
     }
 
     /// Opens a range of a slice that is stored and verified locally. The stream fails instead of falling back to another source.
     pub(super) async fn open_verified(&self, bytes: &Range<u64>) -> Option<Delivery> {
-        let mut request = Arc::into_inner(self.request(bytes, true, ANY_STORED))?;
+        let mut request = Arc::into_inner(self.request(bytes, true, ONLY_IF_CACHED_ANY_AGE))?;
         request.client.takes_mapped = self.fallback.request.client.takes_mapped;
         request.needs_verified = true;
         let response = self.cache.get(&Arc::new(request), Extensions::new).await.ok();
-        self.examine(response.filter(|response| response.result.served == Served::Hit), bytes).ok()
+        self.extract_matching_body(
+            response.filter(|response| response.result.served == Served::Hit),
+            bytes,
+        )
+        .ok()
     }
 
     fn request(
@@ -122,10 +135,10 @@ impl StripeSource {
         directive: HeaderValue,
     ) -> Arc<ProxyRequest> {
         let OriginFallback { request, head, .. } = &self.fallback;
-        let mut fields = fields_for(request, head);
-        let needs_verified = request.needs_verified && directive == ANY_STORED;
+        let mut fields = slice_request_headers(request, head);
+        let needs_verified = request.needs_verified && directive == ONLY_IF_CACHED_ANY_AGE;
         fields.extend([(RANGE, range_field(bytes)), (CACHE_CONTROL, directive)]);
-        let mut derived = request.derived(Method::GET, fields);
+        let mut derived = request.subrequest(Method::GET, fields);
         derived.stripe = StripeRole::Slice { index: bytes.start / self.stripes.slice_len, is_use };
         derived.client.is_member = false;
         derived.client.takes_mapped = self.takes_mapped;
@@ -151,7 +164,11 @@ impl StripeSource {
         is_hot
     }
 
-    async fn ask(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {
+    async fn send_and_record_miss(
+        &self,
+        request: Arc<ProxyRequest>,
+        is_hot: bool,
+    ) -> Option<ProxyResponse> {
         let response = self.send(request, is_hot).await?;
         if response.head.status().is_success() && !response.result.served.is_from_cache() {
             (if is_hot { &self.has_copied } else { &self.has_fetched })
@@ -166,21 +183,21 @@ impl StripeSource {
         if self.cache.bodies.may_ask_holders(&request) && !is_hot && !request.directives().no_cache
         {
             // A replica may move to another member after it was looked for.
-            if self.is_read_here(&request, false).await
+            if self.should_read_locally(&request, false).await
                 && let Some(replica) = get_here().await
                 && replica.head.status().is_success()
             {
                 return Some(replica);
             }
-            let asked = origins.ask_holders(&request, Method::GET, request.forwarded());
+            let asked = origins.ask_holders(&request, Method::GET, request.forwarded_headers());
             if let Some(held) = asked.await {
-                return Some(self.relayed(&request, held));
+                return Some(self.relayed_response(&request, held));
             }
         }
-        if origins.has_other_owner(&request) && !self.is_read_here(&request, is_hot).await {
+        if origins.has_other_owner(&request) && !self.should_read_locally(&request, is_hot).await {
             let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
             if let Some(response) = asked.await {
-                return Some(self.relayed(&request, response));
+                return Some(self.relayed_response(&request, response));
             }
         }
         // This member also stands in for an owner that has failed.
@@ -190,16 +207,20 @@ impl StripeSource {
     /// Whether to read the slice locally: it is stored here, or `is_hot` asks for a local copy. The response head must be stored here too,
     /// because members fetching heads from each other could deadlock. A replica that is still arriving does not count, because readers
     /// cannot join it.
-    async fn is_read_here(&self, request: &ProxyRequest, is_hot: bool) -> bool {
+    async fn should_read_locally(&self, request: &ProxyRequest, is_hot: bool) -> bool {
         let StripeRole::Slice { index, .. } = request.stripe else { return false };
         let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, request, false).await.response;
-        found.and_then(|found| found.entry()?.sliced()).is_some_and(|body| {
+        found.and_then(|found| found.entry()?.sliced_body()).is_some_and(|body| {
             self.fallback.is_version_of(&body) && (is_hot || store.has_slice(&body, index))
         })
     }
 
-    fn relayed(&self, request: &Arc<ProxyRequest>, response: OriginResponse) -> ProxyResponse {
+    fn relayed_response(
+        &self,
+        request: &Arc<ProxyRequest>,
+        response: OriginResponse,
+    ) -> ProxyResponse {
         let of_owner = response.head.headers.get_all(CACHE_STATUS).iter().next_back();
         let is_hit = of_owner
             .and_then(|status| status.to_str().ok())
@@ -207,11 +228,11 @@ impl StripeSource {
         let served = if is_hit { Served::Hit } else { Served::Miss };
         let status = CacheStatus::forwarded(Forward::UriMiss);
         let result = CacheResult::new(status, served, Reason::OtherMember);
-        ProxyResponse::passed(&self.cache.bodies, request, response, result)
+        ProxyResponse::pass_through(&self.cache.bodies, request, response, result)
     }
 
     /// Returns the body of `response` if it contains exactly the range `bytes` of the expected version.
-    fn examine(
+    fn extract_matching_body(
         &self,
         response: Option<ProxyResponse>,
         bytes: &Range<u64>,
@@ -222,7 +243,7 @@ impl StripeSource {
         let body = body.into_delivery();
         self.fallback.request.own_fields.note_cookies(fields);
         let len = body.as_ref().and_then(Delivery::content_length);
-        match self.fallback.bytes_in_message(status, fields, len) {
+        match self.fallback.range_in_message(status, fields, len) {
             Some(sent) if self.fallback.has_witness_in(fields) => body
                 .filter(|_| status == StatusCode::PARTIAL_CONTENT && sent == *bytes)
                 .ok_or(SliceRefusal::Unavailable),
@@ -240,9 +261,9 @@ impl StripeSource {
 
 /// Builds the headers for a slice request from the client's headers. Drops the range, conditions and cache directives, which were already
 /// evaluated against `head`.
-pub(super) fn fields_for(request: &ProxyRequest, head: &Stored) -> HeaderMap {
+pub(super) fn slice_request_headers(request: &ProxyRequest, head: &Stored) -> HeaderMap {
     let mut fields = request.headers.clone();
-    for name in CONDITIONS.iter().chain(&[RANGE, IF_RANGE, CACHE_CONTROL, PRAGMA]) {
+    for name in CONDITIONAL_HEADERS.iter().chain(&[RANGE, IF_RANGE, CACHE_CONTROL, PRAGMA]) {
         fields.remove(name);
     }
     // The member that has asked may own a slice, and would take its own name for a loop.

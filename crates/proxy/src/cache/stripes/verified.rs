@@ -29,9 +29,10 @@ impl VerifiedRead {
     pub(super) async fn begin(source: &StripeSource) -> Option<Self> {
         let OriginFallback { request, head, .. } = &source.fallback;
         let stripes = source.stripes;
-        let mut answers = source.cache.call(request, head, StripeRole::RightSums, |_| true).await;
-        let version = HeldSlices::none(head, stripes);
-        answers.retain(|answer| answer.held.is_version_of(&version));
+        let mut answers =
+            source.cache.call_members(request, head, StripeRole::RightSums, |_| true).await;
+        let version = HeldSlices::empty(head, stripes);
+        answers.retain(|answer| answer.held.is_same_version(&version));
         // Before the lists are allocated, because an origin may state any length.
         let named: usize = answers.iter().map(|answer| answer.right_sums.len()).sum();
         let count = usize::try_from(stripes.len.div_ceil(stripes.slice_len))
@@ -48,13 +49,13 @@ impl VerifiedRead {
             }
         }
         let sums = sums.into_iter().collect::<Option<_>>()?;
-        let check = RightSums::new(0..stripes.len, stripes.slice_len, sums).check();
+        let check = RightSums::new(0..stripes.len, stripes.slice_len, sums).into_check();
         Some(Self { check, is_here, reads_own: false, repeated: 0 })
     }
 
     /// Opens the slice at `rest.start` if it is verified locally. If the previous local read failed midway, first rewinds `rest` to the
     /// start of that slice.
-    pub(super) async fn open_own(
+    pub(super) async fn open_local(
         &mut self,
         source: &StripeSource,
         rest: &mut Range<u64>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The base for synthetic commit dates, in Unix seconds (in 2001). A commit without a known date gets this value plus an offset of up to
 /// nine years, derived from its ID.
-const FIRST_MADE_UP_DATE: u32 = 1_000_000_000;
+const SYNTHETIC_DATE_BASE_SECS: u32 = 1_000_000_000;
 
 /// A commit of a model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,10 @@ impl Commit {
             return None;
         }
         let offset = u32::from_str_radix(revision.get(..7)?, 16).ok()?;
-        Some(Self { id: revision.to_ascii_lowercase(), date_seconds: FIRST_MADE_UP_DATE + offset })
+        Some(Self {
+            id: revision.to_ascii_lowercase(),
+            date_seconds: SYNTHETIC_DATE_BASE_SECS + offset,
+        })
     }
 
     /// Parses the commit from the hub's JSON description of a revision. Uses `lastModified` as the date if it is present and in the past.

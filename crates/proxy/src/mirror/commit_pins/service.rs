@@ -84,7 +84,7 @@ impl CommitPins {
 
     /// Returns the commit that any member has pinned for `name`, or `None` if there is no pin. Does not extend the pin's lifetime.
     pub async fn find(&self, name: &PinName) -> Result<Option<Commit>, PinError> {
-        if let Some(commit) = self.confirmed(name) {
+        if let Some(commit) = self.confirmed_commit(name) {
             return Ok(Some(commit));
         }
         let holdings = self.ask_all(name, None).await;
@@ -92,19 +92,19 @@ impl CommitPins {
         let is_agreed =
             self.table.lock().get(name, now_ms).is_some_and(|pin| pin.is_agreed(now_ms));
         // Before the confirmation, which would let retries renew a pin that only a minority holds.
-        if !is_agreed && !self.suffices(&holdings) {
+        if !is_agreed && !self.is_quorum(&holdings) {
             return Err(PinError::NoMajority);
         }
-        only_commit(&holdings)
+        unanimous_commit(&holdings)
     }
 
     /// Proposes a commit for a new pin. Returns this commit, or the one that another request has proposed first.
     pub async fn propose(&self, name: &PinName, commit: &Commit) -> Result<Commit, PinError> {
         let mut holdings = self.ask_all(name, None).await;
-        if let Some(held) = only_commit(&holdings)? {
+        if let Some(held) = unanimous_commit(&holdings)? {
             return Ok(held);
         }
-        if !self.suffices(&holdings) {
+        if !self.is_quorum(&holdings) {
             return Err(PinError::NoMajority);
         }
         holdings.sort_by_key(|holding| holding.rank);
@@ -114,24 +114,24 @@ impl CommitPins {
                 return decision.commit.ok_or(PinError::Full);
             }
         }
-        self.answer(name, Some(commit)).commit.ok_or(PinError::Full)
+        self.get_or_pin_locally(name, Some(commit)).commit.ok_or(PinError::Full)
     }
 
     /// Asks all members to store the pin or extend its lifetime. Does nothing if the pin was confirmed within [`Self::RENEWAL`].
     pub async fn confirm(&self, name: &PinName, commit: &Commit) -> Result<(), PinError> {
-        if self.confirmed(name).is_some_and(|held| held.id == commit.id) {
+        if self.confirmed_commit(name).is_some_and(|held| held.id == commit.id) {
             return Ok(());
         }
         let began_ms = self.now_ms();
         let mut holdings = self.ask_all(name, Some(commit)).await;
-        if only_commit(&holdings)?.is_some_and(|held| held.id != commit.id) {
+        if unanimous_commit(&holdings)?.is_some_and(|held| held.id != commit.id) {
             return Err(PinError::Conflict);
         }
         if let Some(journal) = self.journal.get() {
-            journal.written().await;
+            journal.wait_until_written().await;
         }
         holdings.retain(|holding| holding.commit.is_some());
-        let is_agreed = self.suffices(&holdings);
+        let is_agreed = self.is_quorum(&holdings);
         let mut table = self.table.lock();
         let pin = table.get(name, began_ms).ok_or(PinError::Full)?;
         if is_agreed {
@@ -159,23 +159,23 @@ impl CommitPins {
     pub(crate) fn answer_member(&self, call: Value) -> Option<Value> {
         let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call)
             .ok_or_log("a member's call for a pinned commit is malformed")?;
-        serde_json::to_value(self.answer(&name, offered.as_ref())).ok()
+        serde_json::to_value(self.get_or_pin_locally(&name, offered.as_ref())).ok()
     }
 
     /// Whether the members that sent these replies form a quorum. Always true outside a cluster.
-    fn suffices(&self, holdings: &[Holding]) -> bool {
+    fn is_quorum(&self, holdings: &[Holding]) -> bool {
         let ids = holdings.iter().map(|holding| holding.member);
         self.members.as_ref().is_none_or(|members| members.is_quorum(ids))
     }
 
-    fn confirmed(&self, name: &PinName) -> Option<Commit> {
+    fn confirmed_commit(&self, name: &PinName) -> Option<Commit> {
         let now_ms = self.now_ms();
         let mut table = self.table.lock();
         let pin = table.get(name, now_ms)?;
         (pin.confirmed_until_ms > now_ms).then(|| pin.commit.clone())
     }
 
-    fn answer(&self, name: &PinName, offered: Option<&Commit>) -> Holding {
+    fn get_or_pin_locally(&self, name: &PinName, offered: Option<&Commit>) -> Holding {
         let now_ms = self.now_ms();
         let mut table = self.table.lock();
         if let Some(commit) = offered
@@ -190,7 +190,7 @@ impl CommitPins {
 
     async fn ask(&self, member: u64, name: &PinName, offered: Option<&Commit>) -> Option<Holding> {
         let call = ProxyCall::CommitPin(json!([name, offered]));
-        let answer = self.members.as_ref()?.ask(member, call).await?;
+        let answer = self.members.as_ref()?.call_member(member, call).await?;
         let holding: Holding =
             serde_json::from_value(answer).ok_or_log("a member's pinned commit is malformed")?;
         Some(Holding { member: Some(member), ..holding })
@@ -202,7 +202,7 @@ impl CommitPins {
         let others = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
         let asking = join_all(others.into_iter().map(|member| self.ask(member, name, offered)));
         let answers = asking.await;
-        answers.into_iter().flatten().chain([self.answer(name, offered)]).collect()
+        answers.into_iter().flatten().chain([self.get_or_pin_locally(name, offered)]).collect()
     }
 
     /// The current time in Unix milliseconds, unaffected by system clock changes since startup.
@@ -211,7 +211,7 @@ impl CommitPins {
     }
 }
 
-fn only_commit(holdings: &[Holding]) -> Result<Option<Commit>, PinError> {
+fn unanimous_commit(holdings: &[Holding]) -> Result<Option<Commit>, PinError> {
     let mut commits = holdings.iter().filter_map(|holding| holding.commit.as_ref());
     let Some(first) = commits.next() else { return Ok(None) };
     if commits.all(|other| other.id == first.id) {

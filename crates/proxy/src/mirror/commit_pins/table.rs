@@ -13,7 +13,7 @@ pub(super) const RENEWAL_MS: u64 = 30_000;
 /// configuration and its weights.
 pub(super) const LIFETIME_MS: u64 = 600_000 + RENEWAL_MS;
 const MAX_PINS: usize = 100_000;
-pub(super) const MAX_PINS_OF_ADDRESS: usize = 4096;
+pub(super) const MAX_PINS_PER_ADDRESS: usize = 4096;
 
 /// Identifies a pin: the client's address, and a hash of its login and the branch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -87,8 +87,8 @@ impl PinTable {
 
     fn has_room(&self, address: Option<IpAddr>) -> bool {
         let of_address = PinName(address, [0; 32])..=PinName(address, [u8::MAX; 32]);
-        self.pins.len() < MAX_PINS_OF_ADDRESS
+        self.pins.len() < MAX_PINS_PER_ADDRESS
             || self.pins.len() < MAX_PINS
-                && self.pins.range(of_address).count() < MAX_PINS_OF_ADDRESS
+                && self.pins.range(of_address).count() < MAX_PINS_PER_ADDRESS
     }
 }

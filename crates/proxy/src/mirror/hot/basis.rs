@@ -38,7 +38,7 @@ struct DerivedFor(Duration);
 impl AnswerBasis {
     /// Attaches an [`AnswerBasis`] to the final response, which makes it reusable. Does nothing unless the response came only from fresh
     /// cache hits or is marked with [`DerivedFor`].
-    pub(in crate::mirror) fn settle(response: &mut ProxyResponse, pull: Option<Pull>) {
+    pub(in crate::mirror) fn attach(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
         let (head, body, lifetime) = match (extensions.remove::<FreshSource>(), extensions.remove())
         {
@@ -53,13 +53,16 @@ impl AnswerBasis {
     }
 
     /// Marks `response` as reusable for [`DERIVED_LIFETIME`]. Only for requests that never go to an origin.
-    pub(in crate::mirror) fn derive(response: &mut ProxyResponse) {
+    pub(in crate::mirror) fn mark_derived(response: &mut ProxyResponse) {
         response.head.extensions_mut().insert(DerivedFor(DERIVED_LIFETIME));
     }
 
     /// Marks `response`, which is sent instead of `replaced`, as briefly reusable. Reuse ends no later than `replaced` becomes stale,
     /// because the origin must then be asked.
-    pub(in crate::mirror) fn derive_from(replaced: &ProxyResponse, response: &mut ProxyResponse) {
+    pub(in crate::mirror) fn mark_derived_from(
+        replaced: &ProxyResponse,
+        response: &mut ProxyResponse,
+    ) {
         if let Some(source) = replaced.head.extensions().get::<FreshSource>() {
             let lifetime = DERIVED_LIFETIME.min(source.time_to_live(now()));
             response.head.extensions_mut().insert(DerivedFor(lifetime));
@@ -68,22 +71,25 @@ impl AnswerBasis {
 
     /// Records that `body` was found through the cache entry `named`, so that reuse depends on both. If `named` was not a fresh hit, `body`
     /// is not reusable.
-    pub(in crate::mirror) fn join(named: &mut ProxyResponse, body: &mut ProxyResponse) {
+    pub(in crate::mirror) fn link_name_to_body(
+        named: &mut ProxyResponse,
+        body: &mut ProxyResponse,
+    ) {
         match named.head.extensions_mut().remove::<FreshSource>() {
             Some(name) => drop(body.head.extensions_mut().insert(NameSource(name))),
-            None => Self::forget(body),
+            None => Self::prevent_reuse(body),
         }
     }
 
     /// Prevents reuse of `response`. Call this if the response depends on an input that [`AnswerBasis`] cannot track.
-    pub(in crate::mirror) fn forget(response: &mut ProxyResponse) {
+    pub(in crate::mirror) fn prevent_reuse(response: &mut ProxyResponse) {
         let extensions = response.head.extensions_mut();
         extensions.remove::<FreshSource>();
         extensions.remove::<DerivedFor>();
         extensions.remove::<Self>();
     }
 
-    pub(in crate::mirror) fn of(response: &mut ProxyResponse) -> Option<&mut Self> {
+    pub(in crate::mirror) fn get_mut(response: &mut ProxyResponse) -> Option<&mut Self> {
         response.head.extensions_mut().get_mut()
     }
 
@@ -92,7 +98,7 @@ impl AnswerBasis {
     }
 
     /// Records that the response is the package index `index`, and limits its reuse to `lifetime`, if given.
-    pub(in crate::mirror) fn serve(
+    pub(in crate::mirror) fn set_served_index(
         &mut self,
         index: Weak<ServedIndex>,
         lifetime: Option<Duration>,
@@ -118,12 +124,12 @@ mod tests {
                 CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
             let mut response =
                 ProxyResponse { head: Response::new(()), body: ProxyBody::Empty, result };
-            AnswerBasis::derive(&mut response);
+            AnswerBasis::mark_derived(&mut response);
             if is_forgotten {
-                AnswerBasis::forget(&mut response);
+                AnswerBasis::prevent_reuse(&mut response);
             }
-            AnswerBasis::settle(&mut response, None);
-            assert_eq!(AnswerBasis::of(&mut response).is_none(), is_forgotten);
+            AnswerBasis::attach(&mut response, None);
+            assert_eq!(AnswerBasis::get_mut(&mut response).is_none(), is_forgotten);
         }
     }
 }

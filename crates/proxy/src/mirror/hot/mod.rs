@@ -50,7 +50,7 @@ use crate::store::responses::now;
 
 /// Maximum size of a generated page in a thread's table of recent responses. A larger page would evict many entries and save little time,
 /// because sending it costs more than looking it up.
-pub(super) const MAX_MADE_BYTES: usize = 256 << 10;
+pub(super) const MAX_GENERATED_PAGE_BYTES: usize = 256 << 10;
 
 thread_local! {
     static ANSWERS: RefCell<Option<HotTable<HotAnswer>>> = const { RefCell::new(None) };
@@ -120,17 +120,17 @@ impl MirrorService {
     ) -> Option<(HotHit, Arc<MirrorHit>)> {
         ANSWERS.with_borrow_mut(|table| {
             let table = table.as_mut()?;
-            let selector = RequestSelector::of_parts(request, is_https)?;
+            let selector = RequestSelector::from_parts(request, is_https)?;
             let hash = selector.url_hash();
             let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
             let answer = table.find(selector.table_hash(hash), fits)?;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
             let holds = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
                 && answer.routes == routes.load().number
-                && answer.soft_purges == self.store.soft_purges.count()
+                && answer.soft_purges == self.store.soft_purges.update_count()
                 && answer.watches.iter().all(ChangeWatch::is_unchanged)
                 && answer.index.as_ref().is_none_or(|index| index.strong_count() > 0)
-                && answer.turn_to(now(), self);
+                && answer.update_age(now(), self);
             if !holds {
                 return None;
             }
@@ -168,19 +168,19 @@ impl MirrorService {
             Some(source) => Some(source.watch_changes()?),
             None => None,
         };
-        let soft_purges = self.store.soft_purges.count();
+        let soft_purges = self.store.soft_purges.update_count();
         Some(NodeCounters { soft_purges, records, revision: self.settled_revision() })
     }
 
     /// Adds `answer` to this thread's table of recent responses, if an [`AnswerBasis`] marks it as reusable.
-    pub(super) fn note_hot(
+    pub(super) fn insert_hot(
         &self,
         request: &ProxyRequest,
         before: NodeCounters,
         answer: &mut ProxyResponse,
     ) {
         let Some(basis) = answer.head.extensions_mut().remove::<AnswerBasis>() else { return };
-        let Some(selector) = RequestSelector::of_request(request) else { return };
+        let Some(selector) = RequestSelector::from_request(request) else { return };
         let Some((source, body)) = source_and_body(&basis, before.revision, answer) else { return };
         let step = match (&source, &answer.body) {
             (AnswerSource::Fresh { .. }, ProxyBody::Stored(body)) => body.request.mirrored.as_ref(),
@@ -199,7 +199,7 @@ impl MirrorService {
             fields.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if !matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
             || request.method == Method::HEAD && body_len > 0
-            || made_bytes > MAX_MADE_BYTES
+            || made_bytes > MAX_GENERATED_PAGE_BYTES
             || selector.text_len() + field_bytes > MAX_TEXT_BYTES
         {
             return;
@@ -218,7 +218,7 @@ impl MirrorService {
             routes: request.route.routes,
             route: request.route.id(),
             soft_purges: before.soft_purges,
-            until_ms: end_of(&basis, now),
+            until_ms: reuse_deadline_ms(&basis, now),
             watches: basis.watches.into_iter().chain(before.records).collect(),
             index: basis.index,
             source,
@@ -240,7 +240,7 @@ impl MirrorService {
 impl HotAnswer {
     /// Returns whether this entry is still unexpired at `now`. If it is based on a fresh cached response, also updates `Age` and
     /// `Cache-Status` and marks that response as used, once per second.
-    fn turn_to(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
+    fn update_age(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
@@ -254,7 +254,7 @@ impl HotAnswer {
             return false;
         }
         if let Some(index) = self.index.as_ref().and_then(Weak::upgrade) {
-            mirrors.versions.note_again(&index);
+            mirrors.versions.record_served_again(&index);
         }
         if let Some(age) = head.headers_at(now).remove(AGE) {
             self.fields.insert(AGE, age);
@@ -303,7 +303,7 @@ fn source_and_body(
 
 /// Returns the deadline for reusing a response, in Unix milliseconds: the earlier of its separately stored body's expiry and `now +
 /// basis.lifetime`. Returns `u64::MAX` if neither applies.
-fn end_of(basis: &AnswerBasis, now: Timestamp) -> u64 {
+fn reuse_deadline_ms(basis: &AnswerBasis, now: Timestamp) -> u64 {
     let of_body = basis.body.as_ref().map(|body| body.time_to_live(now));
     let left = of_body.into_iter().chain(basis.lifetime).min();
     let left_ms = left.and_then(|left| u64::try_from(left.as_millis()).ok());

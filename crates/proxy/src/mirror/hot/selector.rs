@@ -32,7 +32,7 @@ pub(super) type OwnedSelector = RequestSelector<Box<[u8]>>;
 impl<'a> RequestSelector<&'a [u8]> {
     /// Builds the selector for an incoming request, and takes the public address from its extensions. Returns `None` if the response may
     /// depend on something outside the selector, such as `Range`.
-    pub(super) fn of_parts(request: &'a Parts, is_https: bool) -> Option<Self> {
+    pub(super) fn from_parts(request: &'a Parts, is_https: bool) -> Option<Self> {
         let Parts { method, uri, headers, .. } = request;
         let mut selector = Self::new(method, uri, headers.get(HOST)?, headers, is_https)?;
         selector.public_url = request.extensions.get::<Arc<PublicUrl>>().cloned();
@@ -41,7 +41,7 @@ impl<'a> RequestSelector<&'a [u8]> {
 
     /// Builds the selector for a routed request, including the node access token that the server has removed from its headers. Returns
     /// `None` if another member sent the request, or if the response may depend on something outside the selector, such as `Range`.
-    pub(super) fn of_request(request: &'a ProxyRequest) -> Option<Self> {
+    pub(super) fn from_request(request: &'a ProxyRequest) -> Option<Self> {
         let ProxyRequest { method, uri, original, headers, client, .. } = request;
         let selector = Self::new(method, uri, &original.host, headers, client.is_https)?;
         let token = client.shown_token.as_ref().map(HeaderValue::as_bytes);
@@ -174,8 +174,8 @@ mod tests {
     /// `None`: the request is never answered from the table.
     fn is_like_plain_get(method: Method, lines: &[(&str, &str)]) -> Option<bool> {
         let plain = request(Method::GET, &[("accept", "a")]);
-        let plain = RequestSelector::of_parts(&plain, false).unwrap().to_owned();
-        Some(RequestSelector::of_parts(&request(method, lines), false)?.matches(&plain))
+        let plain = RequestSelector::from_parts(&plain, false).unwrap().to_owned();
+        Some(RequestSelector::from_parts(&request(method, lines), false)?.matches(&plain))
     }
 
     #[test]
@@ -217,10 +217,13 @@ mod tests {
             }
             parts
         };
-        let first = RequestSelector::of_parts(&at("http://a/p"), false).unwrap().to_owned();
+        let first = RequestSelector::from_parts(&at("http://a/p"), false).unwrap().to_owned();
         for (url, expected) in [("http://a/p", true), ("http://a/q", false), ("", false)] {
             let parts = at(url);
-            assert_eq!(RequestSelector::of_parts(&parts, false).unwrap().matches(&first), expected);
+            assert_eq!(
+                RequestSelector::from_parts(&parts, false).unwrap().matches(&first),
+                expected
+            );
         }
     }
 

@@ -10,12 +10,12 @@ use straightway_arrival::BackgroundHasher;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Class, Form, HubRequest};
 
-use super::{Lesson, MAX_OWN_BODY_BYTES, path_of};
+use super::{Lesson, MAX_PREFETCH_BYTES, path_of};
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::reader::NodePath;
 use crate::reason::served::Served;
-use crate::request::mirrored::{MirrorStep, parsed};
+use crate::request::mirrored::{MirrorStep, parse_header};
 
 impl Lesson {
     /// Returns whether the resource is public, and if so caches it for anonymous clients. A refusal is remembered for the whole repository,
@@ -23,16 +23,16 @@ impl Lesson {
     pub(super) async fn is_public(&self) -> bool {
         let lessons = &self.mirrors.lessons;
         let form = self.mirrored.form();
-        let closed = ("closed", self.repository());
+        let closed = ("closed", self.repository_key());
         let path = path_of(&self.request, &self.mirrored);
         // The list of a hub says which files are absent, and no client of a registry expects a 404.
         let is_useless = form == Form::Blob && self.status.is_client_error()
-            || parsed(&self.fields, &CONTENT_LENGTH) > Some(MAX_OWN_BODY_BYTES);
+            || parse_header(&self.fields, &CONTENT_LENGTH) > Some(MAX_PREFETCH_BYTES);
         if is_useless || lessons.has_failed(&closed) {
             return false;
         }
         let is_immutable = self.mirrored.class() == Class::Immutable;
-        if is_immutable && self.is_stored_for_all(&path).await {
+        if is_immutable && self.is_stored_publicly(&path).await {
             return true;
         }
         let mut is_first = false;
@@ -40,23 +40,23 @@ impl Lesson {
             is_first = true;
             (self.ask_without_login(&path).await, self.lifetime())
         };
-        let key = ("open", self.repository(), matches!(form, Form::Document(_)));
-        let is_public = lessons.once(key, Box::pin(first)).await
+        let key = ("open", self.repository_key(), matches!(form, Form::Document(_)));
+        let is_public = lessons.run_once(key, Box::pin(first)).await
             && (is_first
-                || self.is_stored_for_all(&path).await
+                || self.is_stored_publicly(&path).await
                 || self.ask_without_login(&path).await);
         if !is_public {
-            lessons.fail(&closed, self.lifetime());
+            lessons.record_failure(&closed, self.lifetime());
         }
         is_public
     }
 
-    async fn is_stored_for_all(&self, path: &NodePath) -> bool {
-        let stored = self.reader().anonymous().stored(path, self.mirrored.step.clone()).await;
+    async fn is_stored_publicly(&self, path: &NodePath) -> bool {
+        let stored = self.reader().anonymous().get_stored(path, self.mirrored.step.clone()).await;
         stored.is_some_and(|stored| {
             let fields = stored.head.headers();
             self.has_status_of(&stored)
-                && (self.status.is_client_error() || self.has_tag_of(fields))
+                && (self.status.is_client_error() || self.has_etag_of(fields))
                 && HubRequest::commit_of(fields) == HubRequest::commit_of(&self.fields)
         })
     }
@@ -66,7 +66,7 @@ impl Lesson {
     async fn ask_without_login(&self, path: &NodePath) -> bool {
         let everybody = self.reader().anonymous();
         let step = &self.mirrored.step;
-        let was_stored = everybody.stored(path, step.clone()).await.is_some();
+        let was_stored = everybody.get_stored(path, step.clone()).await.is_some();
         let Some(response) = everybody.fetch(path, step.clone()).await else { return false };
         let fields = response.head.headers();
         let is_same = self.has_status_of(&response)
@@ -76,7 +76,7 @@ impl Lesson {
             .get(CONTENT_TYPE)
             .is_some_and(|value| value.as_bytes().starts_with(b"text/html"));
         let may_be_login_page =
-            is_html && response.head.status().is_success() && !self.has_tag_of(fields);
+            is_html && response.head.status().is_success() && !self.has_etag_of(fields);
         if matches!(step, MirrorStep::Name) || !is_same && !may_be_login_page {
             return is_same;
         }
@@ -85,7 +85,7 @@ impl Lesson {
             return bytes.is_some();
         }
         // Only its bytes tell an index from a login page, which other users must not get in place of theirs in an outage.
-        let is_index = match self.reader().stored(path, MirrorStep::Whole).await {
+        let is_index = match self.reader().get_stored(path, MirrorStep::Whole).await {
             Some(response) => bytes.is_some() && digest_of(response).await == bytes,
             None => false,
         };
@@ -101,17 +101,17 @@ impl Lesson {
         other.head.status() == if is_confirmed { StatusCode::OK } else { self.status }
     }
 
-    fn has_tag_of(&self, other: &HeaderMap) -> bool {
+    fn has_etag_of(&self, other: &HeaderMap) -> bool {
         self.fields.get(ETAG).is_some_and(|etag| other.get(ETAG) == Some(etag))
     }
 }
 
-/// Reads the response body and returns its SHA-256. Returns `None` on a read error, or if the body exceeds `MAX_OWN_BODY_BYTES`.
+/// Reads the response body and returns its SHA-256. Returns `None` on a read error, or if the body exceeds `MAX_PREFETCH_BYTES`.
 async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
     let mut hasher = BackgroundHasher::new(Sha256::new(), |sha, bytes| sha.update(bytes));
     let mut body = response.body.into_delivery();
-    let mut left = MAX_OWN_BODY_BYTES;
-    if parsed(response.head.headers(), &CONTENT_LENGTH) > Some(left) {
+    let mut left = MAX_PREFETCH_BYTES;
+    if parse_header(response.head.headers(), &CONTENT_LENGTH) > Some(left) {
         return None;
     }
     while let Some(body) = &mut body

@@ -9,7 +9,7 @@ const MAX_RUNS: usize = 512;
 /// Maximum number of former members whose departure times are tracked individually. Beyond this, only the latest time is retained.
 const MAX_FORMER_MEMBERS: usize = 256;
 /// If the wall clock drifts from the monotonic clock by more than this, it is treated as having jumped.
-const STEP_MS: u64 = 2000;
+const CLOCK_JUMP_MS: u64 = 2000;
 /// Maximum gap between the last saved timestamp and a restart for the uptime to count as continuous. This limit must exceed an hour,
 /// because an idle node saves only hourly.
 const MAX_RESTART_MS: u64 = 2 * 3_600_000;
@@ -77,7 +77,7 @@ impl PullCoverage {
     pub(super) fn advance(&mut self, time_ms: u64, elapsed_ms: u64) {
         let Some((_, to_ms)) = self.runs.back_mut() else { return };
         *to_ms = to_ms.saturating_add(elapsed_ms);
-        if to_ms.abs_diff(time_ms) <= STEP_MS {
+        if to_ms.abs_diff(time_ms) <= CLOCK_JUMP_MS {
             *to_ms = time_ms;
         } else {
             self.begin_run(time_ms);

@@ -85,7 +85,7 @@ impl PullCount {
         self.count = count;
         self.clients.clear();
         for client in clients {
-            if self.place_of(client.address, client.token.as_deref()).is_none() {
+            if self.client_index(client.address, client.token.as_deref()).is_none() {
                 self.clients.push(client);
             }
         }
@@ -99,7 +99,7 @@ impl PullCount {
         Some(PullClient { address: self.last_address, token, last_ms: self.last_ms? })
     }
 
-    fn place_of(&self, address: Option<IpAddr>, token: Option<&str>) -> Option<usize> {
+    fn client_index(&self, address: Option<IpAddr>, token: Option<&str>) -> Option<usize> {
         self.clients
             .iter()
             .position(|client| client.address == address && client.token.as_deref() == token)
@@ -107,7 +107,7 @@ impl PullCount {
 
     /// Counts a pull, and moves its client to the front of the list. Returns whether the list has grown. A known client
     /// causes no allocation.
-    fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
+    fn record(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
         // Each pull of a model fetches many files, so only the one counts that was fetched first.
         if pull.begins_download
             && pull.file.is_none_or(|file| *self.marker.get_or_insert(file) == file)
@@ -118,7 +118,7 @@ impl PullCount {
         self.last_ms = Some(time_ms);
         self.last_address = address;
         set_token(&mut self.last_token, token);
-        let known = self.place_of(address, token);
+        let known = self.client_index(address, token);
         let grows = known.is_none() && self.clients.len() < MAX_CLIENTS;
         if grows {
             self.clients.push(PullClient::default());
@@ -146,7 +146,7 @@ fn set_token(stored: &mut Option<String>, token: Option<&str>) {
 impl Pull {
     /// Returns the response's contribution to the download statistics, or `None` if it does not count. For example, errors and requests
     /// from the `warm` and `stat` commands do not count.
-    pub(super) fn of(
+    pub(super) fn from_response(
         request: &ProxyRequest,
         preset: &dyn Preset,
         place: &Place,

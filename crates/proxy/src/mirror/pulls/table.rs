@@ -26,7 +26,7 @@ const MAX_VERSIONS: usize = 32 * 1024;
 /// Once this many entries have been appended to the statistics file, repeat pulls are saved only by the next full rewrite.
 const MAX_APPENDED: usize = 1024;
 /// How often an idle node rewrites the statistics file, to record that it was running and saw no pulls.
-const IDLE_PERIOD: Duration = Duration::from_hours(1);
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_hours(1);
 
 type SavedCounts = Vec<(VersionKey, PullCount)>;
 
@@ -91,8 +91,8 @@ impl PullTable {
         state.is_changed = true;
         let has_room = state.appended < MAX_APPENDED;
         let is_news = match state.versions.get_mut(&pull.version) {
-            Some(version) => version.note(pull, address, time_ms, has_room),
-            None => state.entry(pull.version.clone()).note(pull, address, time_ms, has_room),
+            Some(version) => version.record(pull, address, time_ms, has_room),
+            None => state.entry(pull.version.clone()).record(pull, address, time_ms, has_room),
         };
         if is_news && let Some((key, _)) = state.versions.get_key_value(&pull.version) {
             state.news.push(Arc::clone(key));
@@ -102,7 +102,7 @@ impl PullTable {
     }
 
     /// Returns `(repository, version, pulls)` for each pulled version of the repositories that match `name`.
-    pub(crate) fn of(&self, name: &ArtifactName) -> Vec<(String, String, PullCount)> {
+    pub(crate) fn counts_for(&self, name: &ArtifactName) -> Vec<(String, String, PullCount)> {
         let mut selected = Vec::new();
         let state = self.state.lock();
         for (key, counted) in &state.versions {
@@ -115,7 +115,7 @@ impl PullTable {
     }
 
     pub(crate) fn coverage(&self) -> PullCoverage {
-        self.state.lock().cover_now().clone()
+        self.state.lock().advance_coverage().clone()
     }
 
     /// Records the current cluster members. When a member leaves, its pull counts are lost, so the statistics before that time are
@@ -163,14 +163,14 @@ impl PullTable {
     /// Whether the statistics file needs to be saved. Call this every minute, because it also detects jumps of the system clock.
     pub fn is_due(&self) -> bool {
         let mut state = self.state.lock();
-        state.cover_now();
-        state.is_changed || state.saved_at.is_none_or(|time| time.elapsed() >= IDLE_PERIOD)
+        state.advance_coverage();
+        state.is_changed || state.saved_at.is_none_or(|time| time.elapsed() >= IDLE_SAVE_INTERVAL)
     }
 
     /// Writes all statistics to the file at `path`, replacing its contents. Blocks.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        let coverage = state.cover_now().clone();
+        let coverage = state.advance_coverage().clone();
         let mut all = SavedCounts::with_capacity(state.versions.len());
         for (key, version) in &mut state.versions {
             version.save_state = SaveState::NoPull;
@@ -192,7 +192,7 @@ impl PullTable {
 
     /// Appends the new pulls to the file, or replaces the file if that is not possible. Blocks.
     pub fn append(&self, path: &Path) -> io::Result<()> {
-        let Some(news) = self.state.lock().take_news() else { return self.save(path) };
+        let Some(news) = self.state.lock().take_pending_counts() else { return self.save(path) };
         if news.is_empty() {
             return Ok(());
         }
@@ -220,7 +220,7 @@ impl TableState {
         self.coverage.forget_until(until_ms);
     }
 
-    fn cover_now(&mut self) -> &PullCoverage {
+    fn advance_coverage(&mut self) -> &PullCoverage {
         let earlier = std::mem::replace(&mut self.covered_until, Instant::now());
         let elapsed = self.covered_until.saturating_duration_since(earlier);
         self.coverage.advance(now_ms(), elapsed.as_millis().try_into().unwrap_or_default());
@@ -228,7 +228,7 @@ impl TableState {
     }
 
     /// Drains the counts that are queued for appending to the statistics file. Returns `None` if the file must first be rewritten in full.
-    fn take_news(&mut self) -> Option<SavedCounts> {
+    fn take_pending_counts(&mut self) -> Option<SavedCounts> {
         self.saved_at?;
         let mut news = SavedCounts::new();
         for key in self.news.drain(..) {
@@ -244,9 +244,15 @@ impl TableState {
 
 impl CountedVersion {
     /// Counts a pull. Returns whether the version must now be queued for appending to the file.
-    fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64, has_room: bool) -> bool {
+    fn record(
+        &mut self,
+        pull: &Pull,
+        address: Option<IpAddr>,
+        time_ms: u64,
+        has_room: bool,
+    ) -> bool {
         let is_later = self.pulls.last_ms.is_none_or(|last_ms| last_ms / 1000 != time_ms / 1000);
-        let has_more_clients = self.pulls.note(pull, address, time_ms);
+        let has_more_clients = self.pulls.record(pull, address, time_ms);
         let is_news = match self.save_state {
             SaveState::NoPull => true,
             SaveState::Waiting => false,
@@ -271,7 +277,7 @@ mod tests {
     fn versions_in(path: &Path) -> Vec<String> {
         let table = PullTable::default();
         table.load(path).unwrap();
-        let pulls = table.of(&"npm:demo".parse().unwrap());
+        let pulls = table.counts_for(&"npm:demo".parse().unwrap());
         let mut versions: Vec<_> = pulls.into_iter().map(|(_, version, _)| version).collect();
         versions.sort();
         versions
@@ -297,7 +303,7 @@ mod tests {
         let mut version = CountedVersion::default();
         let pulls = [(1000, false), (1999, true), (2000, true), (3000, false)];
         let are_news = pulls.map(|(time_ms, has_room)| {
-            let is_news = version.note(&pull("1"), None, time_ms, has_room);
+            let is_news = version.record(&pull("1"), None, time_ms, has_room);
             version.save_state = SaveState::Appended;
             is_news
         });
@@ -324,7 +330,7 @@ mod tests {
         let address = |number: u8| Some(IpAddr::from([10, 0, 0, number]));
         let mut members = [PullCount::default(), PullCount::default()];
         for (time, number) in (0..30).chain([29, 4]).enumerate() {
-            members[time % 2].note(&pull("1"), address(number), time as u64);
+            members[time % 2].record(&pull("1"), address(number), time as u64);
         }
         let [mut all, other] = members;
         assert_eq!(other.clients.len(), 10);

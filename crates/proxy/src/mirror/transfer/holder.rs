@@ -33,22 +33,23 @@ use crate::reason::Reason;
 use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, DIGEST, IMPORTED, LENGTH, MirrorRequest, MirrorStep, parsed,
+    BodyName, DIGEST_HEADER, IMPORTED_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep,
+    parse_header,
 };
 use crate::route::MirrorRouting;
 use crate::store::attributes::SliceLayout;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::now;
 use crate::store::stored_response::{SlicedBody, StoredResponse};
-use crate::upstream::fields::change_response;
-use crate::upstream::{FOREVER, OriginClient, RequestBody, no_body};
+use crate::upstream::fields::apply_response_headers;
+use crate::upstream::{IMMUTABLE_LIFETIME, OriginClient, RequestBody, no_body};
 
 /// The header in a member's `PUT` that carries a [`HolderCall`] for an import or an export.
 pub const BUNDLE_CALL: HeaderName = HeaderName::from_static("straightway-bundle");
 /// A header that makes a member without support for [`BUNDLE_CALL`] reject the `PUT` instead of forwarding it to the origin.
-const OWN_COMMAND: (&str, &str) = ("straightway-command", "own");
+const NO_FORWARD_HEADER: (&str, &str) = ("straightway-command", "own");
 /// Maximum number of cache keys to scan when searching for any stored variant of a URL. Slice keys count towards the limit.
-const MAX_FORMS: usize = 65_536;
+const MAX_SCANNED_KEYS: usize = 65_536;
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// An operation on one response, for an import or an export. The member that holds the response carries it out.
@@ -137,12 +138,19 @@ impl ResponseHolders {
     /// Chooses the member that stores this byte range of an imported body. Prefers the key's owner, because requests go to the owner first.
     pub(super) fn holder_of(&self, request: &ProxyRequest, bytes: Range<u64>) -> Holder {
         let owner = self.owner_of(request);
-        let placed = self.placed(request, bytes).unwrap_or_default();
+        let placed = self.placement_holders(request, bytes).unwrap_or_default();
         placed.first().copied().filter(|_| !placed.contains(&owner)).unwrap_or(owner)
     }
 
-    pub(super) fn placed(&self, request: &ProxyRequest, bytes: Range<u64>) -> Option<Vec<Holder>> {
-        self.placement.as_ref().filter(|_| !bytes.is_empty())?.holders(request.placement(), bytes)
+    pub(super) fn placement_holders(
+        &self,
+        request: &ProxyRequest,
+        bytes: Range<u64>,
+    ) -> Option<Vec<Holder>> {
+        self.placement
+            .as_ref()
+            .filter(|_| !bytes.is_empty())?
+            .holders(request.placement_key(), bytes)
     }
 
     pub(super) fn owner_of(&self, request: &ProxyRequest) -> Holder {
@@ -153,7 +161,7 @@ impl ResponseHolders {
 
     /// Marks the mutable responses (such as branches and tags) and 404s under the key prefix `root` as stale on all members.
     pub fn outdate_pointers<'a>(&'a self, root: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(self.mirrors.cache.outdate_pointers(root))
+        Box::pin(self.mirrors.cache.mark_mutable_stale(root))
     }
 
     /// Runs `call` on the member that owns the request's cache key. A read may also try other members. For a read or check, returns `None`
@@ -178,7 +186,8 @@ impl ResponseHolders {
                 && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
                 && !matches!(found, Ok(Some(_)))
             {
-                for (holder, _) in members.holders(request.placement(), &request.route.settings) {
+                for (holder, _) in members.holders(request.placement_key(), &request.route.settings)
+                {
                     if let Ok(Some(held)) = self.ask_member(holder, request, &call, no_body()).await
                     {
                         return Ok(Some(held));
@@ -261,7 +270,7 @@ impl ResponseHolders {
     ) -> Result<Option<FoundBody>, TransferError> {
         let origins = &self.mirrors.origins;
         let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
-        let found = members.name_and_way(member, &request.route.settings);
+        let found = members.name_and_route(member, &request.route.settings);
         let name =
             found.as_ref().map_or(member.to_string(), |(name, _)| format!("{member} ({name})"));
         let failed =
@@ -269,14 +278,17 @@ impl ResponseHolders {
         let (_, way) = found.ok_or_else(|| failed("it cannot be reached".into()))?;
         let call =
             serde_json::to_vec(call).ok().and_then(|json| HeaderValue::from_bytes(&json).ok());
-        let mut outgoing =
-            request.to_member(&request.to_origin(Method::PUT, request.forwarded(), no_body()));
+        let mut outgoing = request.to_member(&request.to_origin(
+            Method::PUT,
+            request.forwarded_headers(),
+            no_body(),
+        ));
         *outgoing.body_mut() = body;
         let sent = outgoing.headers_mut();
         sent.insert(BUNDLE_CALL, call.ok_or(TransferError::Interrupted)?);
-        sent.insert(OWN_COMMAND.0, HeaderValue::from_static(OWN_COMMAND.1));
+        sent.insert(NO_FORWARD_HEADER.0, HeaderValue::from_static(NO_FORWARD_HEADER.1));
         let client = self.client.get_or_init(|| origins.client_for(request).another());
-        let client = members.mark(client, member, sent);
+        let client = members.authenticate_to(client, member, sent);
         let response =
             client.send(&way, outgoing).await.map_err(|error| failed(error.to_string()))?;
         let (head, body) = response.into_parts();
@@ -288,7 +300,7 @@ impl ResponseHolders {
         }
         match head.status {
             StatusCode::OK => {
-                let len = parsed(&head.headers, &LENGTH).unwrap_or_default();
+                let len = parse_header(&head.headers, &LENGTH_HEADER).unwrap_or_default();
                 let broken = move |error: crate::upstream::OriginError| {
                     TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, error.to_string())
                 };
@@ -316,7 +328,7 @@ pub(crate) async fn answer_member(
 ) -> ProxyResponse {
     let body = body.into_data_stream().map_err(|_| BundleError::Cut.into()).boxed();
     let mut head = Response::new(());
-    let outcome = match step_of_member(mirrors, request) {
+    let outcome = match parse_member_call(mirrors, request) {
         Some((step, call)) => {
             head.headers_mut().insert(BUNDLE_CALL, HeaderValue::from_static("1"));
             run(mirrors, &step, &call, body)
@@ -330,18 +342,18 @@ pub(crate) async fn answer_member(
     let (status, body) = match outcome {
         Ok(Some((0, _))) => (StatusCode::OK, ProxyBody::Empty),
         Ok(Some((len, bytes))) => {
-            head.headers_mut().insert(LENGTH, len.into());
+            head.headers_mut().insert(LENGTH_HEADER, len.into());
             let bytes = bytes.map_err(|_| ProxyError::NotStored);
-            (StatusCode::OK, ProxyBody::Stream(Delivery::of_stream(bytes, Some(len))))
+            (StatusCode::OK, ProxyBody::Stream(Delivery::from_stream(bytes, Some(len))))
         }
         Ok(None) => (StatusCode::NO_CONTENT, ProxyBody::Empty),
-        Err((status, text)) => (status, ProxyBody::Stream(Delivery::of(Bytes::from(text)))),
+        Err((status, text)) => (status, ProxyBody::Stream(Delivery::from_bytes(Bytes::from(text)))),
     };
     *head.status_mut() = status;
     ProxyResponse::new(request, head, body, CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer))
 }
 
-fn step_of_member(
+fn parse_member_call(
     mirrors: &Arc<MirrorService>,
     member: &ProxyRequest,
 ) -> Option<(ProxyRequest, HolderCall)> {
@@ -352,10 +364,10 @@ fn step_of_member(
     let MirrorRouting::Cached(mut located) = member.route.locate(&at.clone().into(), accept) else {
         return None;
     };
-    let step = MirrorStep::of_member(sent, &mut located)?;
+    let step = MirrorStep::from_member_headers(sent, &mut located)?;
     let mirrored =
         MirrorRequest { located: located.into(), step, credentials: None, listed: Arc::default() };
-    let request = keys::request(mirrors, member, at, mirrored, Method::GET, HeaderMap::new());
+    let request = keys::build_request(mirrors, member, at, mirrored, Method::GET, HeaderMap::new());
     Some((request, serde_json::from_slice(call.as_bytes()).ok()?))
 }
 
@@ -396,30 +408,32 @@ async fn run(
         }
         HolderCall::IsKept => return Ok(store.is_kept_anywhere(request.key()).then(done)),
         HolderCall::Room { bytes, longest } => {
-            return check_room(mirrors, request, *bytes, *longest).map(|()| None);
+            return check_capacity(mirrors, request, *bytes, *longest).map(|()| None);
         }
         HolderCall::Check { file, is_use } => {
             let store = if *is_use { counted } else { &store };
             let entry =
                 store.reopen(request.key()).await.ok_or_log("a file cannot be opened").flatten();
-            let Some(entry) = entry.filter(|entry| is_like(entry, file.as_ref())) else {
+            let Some(entry) = entry.filter(|entry| matches_wanted_file(entry, file.as_ref()))
+            else {
                 return Ok(None);
             };
             return Ok(is_complete(mirrors, request, &entry).await.then(done));
         }
         HolderCall::Read => {
             let entry = store.reopen(request.key()).await.ok_or_log("a file cannot be opened");
-            entry.flatten().filter(|entry| is_like(entry, None))
+            entry.flatten().filter(|entry| matches_wanted_file(entry, None))
         }
         HolderCall::ReadAny { file, skip } => {
-            any_form(mirrors, request, file.as_ref(), *skip).await
+            find_any_variant(mirrors, request, file.as_ref(), *skip).await
         }
     };
     let Some(entry) = found else { return Ok(None) };
-    let Some((request, body)) = striped(mirrors, request, &entry) else {
-        return Ok(Some((entry.len(), store.bytes_of(entry).map(Ok).boxed())));
+    let Some((request, body)) = prepare_striped_read(mirrors, request, &entry) else {
+        return Ok(Some((entry.len(), store.stream_body(entry).map(Ok).boxed())));
     };
-    let opened = mirrors.cache.read_stripes(&request, (&body.head, body.stripes()), 0..body.len);
+    let opened =
+        mirrors.cache.read_stripes(&request, (&body.head, body.stripe_layout()), 0..body.len);
     let until_error = |bytes: Delivery| bytes.scan((), |(), next| future::ready(next.ok().map(Ok)));
     Ok(opened.await.map(|bytes| (body.len, until_error(bytes).boxed())))
 }
@@ -430,34 +444,38 @@ async fn is_complete(
     request: &ProxyRequest,
     entry: &StoredResponse,
 ) -> bool {
-    match striped(mirrors, request, entry) {
-        Some((request, body)) => {
-            mirrors.cache.survey(&request, &body.head, body.stripes()).await.is_whole()
-        }
-        None => mirrors.store.uncounted().has_all_of(entry).await,
+    match prepare_striped_read(mirrors, request, entry) {
+        Some((request, body)) => mirrors
+            .cache
+            .query_held_slices(&request, &body.head, body.stripe_layout())
+            .await
+            .is_whole(),
+        None => mirrors.store.uncounted().is_fully_stored(entry).await,
     }
 }
 
 /// If the body of `entry` is striped (spread across members), returns a request for reading its slices from the members, and the body's
 /// layout.
-fn striped(
+fn prepare_striped_read(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     entry: &StoredResponse,
 ) -> Option<(Arc<ProxyRequest>, SlicedBody)> {
     let body = mirrors.cache.striped_body(entry)?;
-    let mut derived = request.derived(Method::GET, request.headers.clone());
+    let mut derived = request.subrequest(Method::GET, request.headers.clone());
     derived.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
     if ResponseKey::parse(&body.head_key).form == KeyForm::Body {
-        derived.mirrored.as_mut()?.step = MirrorStep::Body(BodyName::of(body.head.headers())?);
+        derived.mirrored.as_mut()?.step =
+            MirrorStep::Body(BodyName::from_headers(body.head.headers())?);
         derived.target.key = body.head_key.to_string();
     }
     (derived.key() == &*body.head_key).then(|| (Arc::new(derived), body))
 }
 
-fn is_like(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
-    let has_digest =
-        |wanted: &String| entry.head.headers().get(DIGEST).is_some_and(|digest| digest == wanted);
+fn matches_wanted_file(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
+    let has_digest = |wanted: &String| {
+        entry.head.headers().get(DIGEST_HEADER).is_some_and(|digest| digest == wanted)
+    };
     entry.head.status() == StatusCode::OK
         && file.is_none_or(|file| {
             file.len.is_none_or(|len| len == entry.len())
@@ -465,7 +483,7 @@ fn is_like(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
         })
 }
 
-async fn any_form(
+async fn find_any_variant(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     file: Option<&WantedFile>,
@@ -475,7 +493,8 @@ async fn any_form(
     let url = &request.mirrored.as_ref()?.located.target.key;
     let whole_response = async |key: &str| {
         let entry = store.reopen(key).await.ok_or_log("a file cannot be opened")??;
-        (is_like(&entry, file) && is_complete(mirrors, request, &entry).await).then_some(entry)
+        (matches_wanted_file(&entry, file) && is_complete(mirrors, request, &entry).await)
+            .then_some(entry)
     };
     let seen_at = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
     let mut is_next = || skip.checked_sub(1).map(|fewer| skip = fewer).is_none();
@@ -494,7 +513,7 @@ async fn any_form(
     {
         return Some(entry);
     }
-    let mut others = store.sorted_keys(&prefix, MAX_FORMS).await;
+    let mut others = store.sorted_keys(&prefix, MAX_SCANNED_KEYS).await;
     others.push(url.clone());
     others.retain(is_other_body);
     for key in others {
@@ -535,14 +554,15 @@ fn head_of(
     let mut fields: HeaderMap = lines.iter().filter_map(field).collect();
     fields.insert(CONTENT_LENGTH, len.into());
     if request.is_for_shared_body() {
-        fields.insert(IMPORTED, HeaderValue::from_static("1"));
+        fields.insert(IMPORTED_HEADER, HeaderValue::from_static("1"));
     }
     let policy = request.policy();
     let status = StatusCode::OK;
     let is_final = request.is_for_shared_body() || mirrored.class() == Class::Immutable;
-    let lifetime = if is_final { FOREVER } else { policy.default_lifetime.unwrap_or_default() };
+    let lifetime =
+        if is_final { IMMUTABLE_LIFETIME } else { policy.default_lifetime.unwrap_or_default() };
     fields::set_lifetime(&mut fields, policy, status, Some(lifetime));
-    change_response(status, &mut fields, &request.route.settings.response_headers);
+    apply_response_headers(status, &mut fields, &request.route.settings.response_headers);
     let stored =
         policy.store(&request.head(), &ResponseHead { status, headers: &fields }, now(), now());
     let Ok(Storable::Whole(head)) = stored else {
@@ -551,7 +571,7 @@ fn head_of(
     Ok(head)
 }
 
-fn check_room(
+fn check_capacity(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     bytes: u64,
@@ -559,7 +579,7 @@ fn check_room(
 ) -> Result<(), TransferError> {
     let bodies = &mirrors.bodies;
     let kept = bodies.store.kept_bytes();
-    let limit = bodies.max_object(request, Some(longest));
+    let limit = bodies.max_object_bytes(request, Some(longest));
     let room = bodies.store.unkept_capacity();
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let why = if bytes > room {

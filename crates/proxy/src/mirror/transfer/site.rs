@@ -10,7 +10,9 @@ use straightway_mirrors::{Digest, Form};
 use super::error::TransferError;
 use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
-use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorRequest, MirrorStep, set};
+use crate::request::mirrored::{
+    BodyName, DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, set_header,
+};
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
 
@@ -66,7 +68,8 @@ impl MirrorSite {
         let is_of_kind = |route: &&Arc<Route>| {
             route.preset().is_some_and(|preset| preset.about().name == kind.name())
         };
-        let reaches = |route: &Arc<Route>, host| takes(routes, route, host, &route.settings.path);
+        let reaches =
+            |route: &Arc<Route>, host| is_chosen_route(routes, route, host, &route.settings.path);
         let mut of_kind = routes.iter().filter(is_of_kind);
         let mut host = operator.host.as_str();
         let route = if let Some(name) = &operator.route {
@@ -112,7 +115,7 @@ impl MirrorSite {
 
     /// The key prefix (stem) that decides which member stores the response to a request.
     pub fn stem_of(request: &ProxyRequest) -> &str {
-        request.placement()
+        request.placement_key()
     }
 
     /// Returns the cache key prefix of the mirrored service that `request` targets.
@@ -127,7 +130,7 @@ impl MirrorSite {
         let Some(located) = located.filter(|located| located.elsewhere.is_none()) else {
             return Ok(());
         };
-        self.routes.sharing(self.route(), &located.target.key).map_or(Ok(()), |other| {
+        self.routes.other_route_serving(self.route(), &located.target.key).map_or(Ok(()), |other| {
             Err(TransferError::Shared(self.route().name().clone(), other.name().clone()))
         })
     }
@@ -140,7 +143,7 @@ impl MirrorSite {
     /// Builds an anonymous cache request for each `Accept` variant of the page at `path`. If `link` is given, the requests use its scheme
     /// and host as the node's address.
     pub fn anonymous_requests(&self, path: &str, link: Option<&str>) -> Vec<ProxyRequest> {
-        let linked = link.and_then(|link| self.reached_by(link));
+        let linked = link.and_then(|link| self.with_host_of_link(link));
         let site = linked.as_ref().unwrap_or(self);
         let usual = site.try_request(path, &ResponseForm::Any, "");
         let other = usual.as_ref().and_then(|usual| {
@@ -150,7 +153,7 @@ impl MirrorSite {
         usual.into_iter().chain(other).collect()
     }
 
-    fn reached_by(&self, link: &str) -> Option<Self> {
+    fn with_host_of_link(&self, link: &str) -> Option<Self> {
         let link: Uri = link.parse().ok()?;
         let is_https = link.scheme_str() == Some("https");
         let info = ClientInfo {
@@ -180,11 +183,11 @@ impl MirrorSite {
             return None;
         };
         let step = match (form, located.resource.form) {
-            _ if !takes(&self.routes, route, host, at.path()) => return None,
+            _ if !is_chosen_route(&self.routes, route, host, at.path()) => return None,
             (ResponseForm::Any, _) | (ResponseForm::Bytes(..), Form::File) => MirrorStep::Whole,
             (ResponseForm::Name, Form::Blob) => MirrorStep::Name,
             (ResponseForm::Bytes(digest, len), Form::Blob) => {
-                let etag = tag_of(digest)?;
+                let etag = etag_of(digest)?;
                 let digest = Some(digest.clone());
                 MirrorStep::Body(BodyName { etag, digest, len: Some(*len), versioned_path: None })
             }
@@ -196,7 +199,7 @@ impl MirrorSite {
             credentials: None,
             listed: Arc::default(),
         };
-        Some(keys::request(
+        Some(keys::build_request(
             &self.mirrors,
             &self.client,
             at,
@@ -208,11 +211,11 @@ impl MirrorSite {
 }
 
 /// The `ETag` that a mirror gives to a file with this digest.
-fn tag_of(digest: &Digest) -> Option<HeaderValue> {
+fn etag_of(digest: &Digest) -> Option<HeaderValue> {
     format!("\"{}\"", digest.hex()).try_into().ok()
 }
 
-fn takes(routes: &Routes, route: &Arc<Route>, host: &str, path: &str) -> bool {
+fn is_chosen_route(routes: &Routes, route: &Arc<Route>, host: &str, path: &str) -> bool {
     matches!(routes.choose(host, path), Ok(Some(chosen)) if Arc::ptr_eq(chosen, route))
 }
 
@@ -220,9 +223,9 @@ fn takes(routes: &Routes, route: &Arc<Route>, host: &str, path: &str) -> bool {
 pub fn file_fields(digest: &Digest, len: u64) -> HeaderMap {
     let mut fields = HeaderMap::from_iter([
         (ACCEPT_RANGES, HeaderValue::from_static("bytes")),
-        (LENGTH, len.into()),
+        (LENGTH_HEADER, len.into()),
     ]);
-    fields.extend(tag_of(digest).map(|tag| (ETAG, tag)));
-    set(&mut fields, DIGEST, digest.to_string());
+    fields.extend(etag_of(digest).map(|tag| (ETAG, tag)));
+    set_header(&mut fields, DIGEST_HEADER, digest.to_string());
     fields
 }

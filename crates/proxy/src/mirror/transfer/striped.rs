@@ -14,8 +14,9 @@ use super::placement::Holder;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 
-/// In a cluster, an imported file is spread across members if it exceeds both `largest storable object / CACHE_PART` and four slices.
-const CACHE_PART: u64 = 4;
+/// In a cluster, an imported file is spread across members if it exceeds both `largest storable object / STRIPE_THRESHOLD_DIVISOR` and four
+/// slices.
+const STRIPE_THRESHOLD_DIVISOR: u64 = 4;
 /// Maximum number of slices sampled to estimate how much of a file each member would store. This bounds the work, because a bundle may
 /// claim any file length.
 const MAX_SAMPLES: u64 = 4096;
@@ -37,7 +38,7 @@ impl ResponseHolders {
             return [(head_holder, FileShare { bytes: len, object_len: len })].into();
         }
         let bodies = &self.mirrors.bodies;
-        let is_allowed = bodies.own_limit(&request.route).is_none_or(|limit| len <= limit);
+        let is_allowed = bodies.configured_limit(&request.route).is_none_or(|limit| len <= limit);
         let empty = FileShare { bytes: 0, object_len: if is_allowed { 0 } else { len } };
         let mut shares = BTreeMap::from([(head_holder, empty)]);
         let slice_len = bodies.store.slice_len();
@@ -61,7 +62,7 @@ impl ResponseHolders {
     }
 
     fn slice_holder(&self, request: &ProxyRequest, index: u64, slice_len: u64) -> Holder {
-        let mut slice = request.derived(Method::GET, request.headers.clone());
+        let mut slice = request.subrequest(Method::GET, request.headers.clone());
         slice.stripe = StripeRole::Slice { index, is_use: false };
         let start = index * slice_len;
         self.holder_of(&slice, start..start + 1)
@@ -69,10 +70,11 @@ impl ResponseHolders {
 
     pub(super) fn is_striped(&self, request: &ProxyRequest, len: u64) -> bool {
         let bodies = &self.mirrors.bodies;
-        let is_spread = || self.placed(request, 0..len).is_some_and(|holders| holders.is_empty());
+        let is_spread =
+            || self.placement_holders(request, 0..len).is_some_and(|holders| holders.is_empty());
         bodies.origins.members.is_some()
             && len > 4 * bodies.store.slice_len()
-            && (len > bodies.store.largest_possible() / CACHE_PART || is_spread())
+            && (len > bodies.store.largest_possible() / STRIPE_THRESHOLD_DIVISOR || is_spread())
     }
 
     /// Stores a file in slices across the members. The response heads are stored last, so that clients cannot read any slice before the
@@ -83,7 +85,8 @@ impl ResponseHolders {
         (fields, digests): (Vec<(String, String)>, &[Digest]),
         (len, mut body): (u64, TransferStream<'_>),
     ) -> Result<(), TransferError> {
-        let slices = self.mirrors.store.new_slices(true).map_err(|_| TransferError::Interrupted)?;
+        let slices =
+            self.mirrors.store.new_slice_layout(true).map_err(|_| TransferError::Interrupted)?;
         let call = |index| HolderCall::StoreStriped {
             fields: fields.clone(),
             len,

@@ -10,7 +10,7 @@ use straightway_mirrors::{Form, Resource, Rewriter};
 
 use super::{Answer, MirrorVisit};
 use crate::cache::response::{ProxyBody, ProxyResponse};
-use crate::mirror::document::{link_map, rewriting};
+use crate::mirror::document::{link_map, rewrite_body};
 use crate::mirror::reader::NodePath;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{FOR_ANY_HOST, ProxyRequest, WARMING};
@@ -26,11 +26,11 @@ impl MirrorVisit<'_> {
     /// Caches the document with its original links, so that it can later be served under any host name. Returns it with the links rewritten
     /// for this client. Used by the `warm` command.
     pub(super) async fn fetch_for_any_host(&self) -> Answer {
-        let Some(path) = self.unchanged_path() else { return self.answer().await };
+        let Some(path) = self.unrewritten_path() else { return self.answer().await };
         let request =
             self.reader().request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
         match self.get(&Arc::new(request)).await {
-            Ok(response) if response.head.status().is_success() => Ok(self.rewritten(response)),
+            Ok(response) if response.head.status().is_success() => Ok(self.rewrite_links(response)),
             // A record may stand in.
             _ => self.answer().await,
         }
@@ -38,18 +38,21 @@ impl MirrorVisit<'_> {
 
     /// Returns the cached original document, with its links rewritten for this client.
     pub(super) async fn stored_for_any_host(&self) -> Option<ProxyResponse> {
-        let stored = self.reader().known(&self.unchanged_path()?, MirrorStep::Whole).await?;
-        Some(self.rewritten(stored))
+        let stored = self
+            .reader()
+            .get_stored_or_public(&self.unrewritten_path()?, MirrorStep::Whole)
+            .await?;
+        Some(self.rewrite_links(stored))
     }
 
-    fn unchanged_path(&self) -> Option<NodePath> {
+    fn unrewritten_path(&self) -> Option<NodePath> {
         Some(NodePath {
-            located: unchanged(self.client, &self.mirrored)?.located,
+            located: unrewritten_request(self.client, &self.mirrored)?.located,
             ..self.node_path()
         })
     }
 
-    fn rewritten(&self, mut response: ProxyResponse) -> ProxyResponse {
+    fn rewrite_links(&self, mut response: ProxyResponse) -> ProxyResponse {
         let located = &self.mirrored.located;
         let is_found = response.head.status() == StatusCode::OK;
         let body = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery();
@@ -65,14 +68,17 @@ impl MirrorVisit<'_> {
             located.url_of(&self.client.route, &located.target.key).parse().unwrap_or_default();
         let links = link_map(self.client, rewrite, url);
         let rewriter = Rewriter::new(rewrite, "application/json", links);
-        response.body = ProxyBody::Stream(rewriting(body, rewriter));
+        response.body = ProxyBody::Stream(rewrite_body(body, rewriter));
         response
     }
 }
 
 /// Builds the cache request for a document without link rewriting, in the abbreviated format that suffices for installs. Returns `None` if
 /// the document has no such format or no absolute links to the node.
-pub(super) fn unchanged(request: &ProxyRequest, mirrored: &MirrorRequest) -> Option<MirrorRequest> {
+pub(super) fn unrewritten_request(
+    request: &ProxyRequest,
+    mirrored: &MirrorRequest,
+) -> Option<MirrorRequest> {
     let preset = request.preset()?;
     let located = &*mirrored.located;
     located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;

@@ -6,9 +6,9 @@ use http::{HeaderMap, HeaderName};
 use straightway_mirrors::Resource;
 
 use super::MirrorVisit;
-use super::any_host::unchanged;
-use super::response::own_answer;
-use super::substitutes::is_for_everybody;
+use super::any_host::unrewritten_request;
+use super::response::local_response;
+use super::substitutes::is_valid_for_all_clients;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::keys;
 use crate::mirror::reader::NodePath;
@@ -26,15 +26,16 @@ pub(in crate::mirror) struct OtherForm(pub(in crate::mirror) &'static str);
 impl MirrorVisit<'_> {
     /// Returns the cached document in its alternative `Accept` format, as a fallback during an outage.
     pub(super) async fn stored_in_other_form(&self) -> Option<ProxyResponse> {
-        let other = in_other_form(self.client, &self.mirrored)?;
+        let other = request_for_other_form(self.client, &self.mirrored)?;
         let path = NodePath { located: other.located.clone(), ..self.node_path() };
-        for reader in self.reader().and_anonymous() {
+        for reader in self.reader().with_anonymous_fallback() {
             // The client's conditions are about its own form.
-            let request = self.for_client(reader, &path, MirrorStep::Whole, HeaderMap::new());
-            if let Some(response) = reader.stored_for(request).await {
+            let request =
+                self.request_for_client(reader, &path, MirrorStep::Whole, HeaderMap::new());
+            if let Some(response) = reader.get_stored_for(request).await {
                 let is_own = reader.credentials.is_some() == self.mirrored.credentials.is_some();
-                let holds = is_own || is_for_everybody(&response);
-                return self.if_readable(response, &other).filter(|_| holds);
+                let holds = is_own || is_valid_for_all_clients(&response);
+                return self.adapt_if_acceptable(response, &other).filter(|_| holds);
             }
         }
         None
@@ -42,11 +43,11 @@ impl MirrorVisit<'_> {
 
     /// Requests the document in its alternative `Accept` format, after the service has rejected the requested format.
     pub(super) async fn run_in_other_form(&self) -> Option<ProxyResponse> {
-        let mirrored = in_other_form(self.client, &self.mirrored)?;
+        let mirrored = request_for_other_form(self.client, &self.mirrored)?;
         let other = MirrorVisit { mirrored, source: self.source.clone(), ..*self };
         let response =
             other.run().await.ok().filter(|response| response.head.status().as_u16() < 400)?;
-        self.if_readable(response, &other.mirrored)
+        self.adapt_if_acceptable(response, &other.mirrored)
     }
 
     /// Returns a 404 if the client has a fallback path for this document and that path is cached. Clients try the fallback after a 404, but
@@ -64,7 +65,7 @@ impl MirrorVisit<'_> {
                 let cause = if is_offline { "the node is offline" } else { "the service fails" };
                 let why = format!("this path is not stored, and {cause}; ask for {other}");
                 let absence = preset.absence(&place.path, &why);
-                return Some(own_answer(self.client, preset, absence, Reason::OwnAnswer));
+                return Some(local_response(self.client, preset, absence, Reason::OwnAnswer));
             }
         }
         None
@@ -76,20 +77,20 @@ impl MirrorVisit<'_> {
         let reader = self.reader();
         let Some(path) = reader.locate(path) else { return false };
         for step in [MirrorStep::Whole, MirrorStep::Name] {
-            if reader.known(&path, step).await.is_some() {
+            if reader.get_stored_or_public(&path, step).await.is_some() {
                 return true;
             }
         }
         false
     }
 
-    fn if_readable(
+    fn adapt_if_acceptable(
         &self,
         mut response: ProxyResponse,
         form: &MirrorRequest,
     ) -> Option<ProxyResponse> {
-        let accept = text(&self.client.headers, &ACCEPT);
-        let content_type = text(response.head.headers(), &CONTENT_TYPE);
+        let accept = header_text(&self.client.headers, &ACCEPT);
+        let content_type = header_text(response.head.headers(), &CONTENT_TYPE);
         if response.head.status().is_success()
             && !self.client.preset()?.is_readable(accept, content_type)
         {
@@ -110,7 +111,9 @@ impl MirrorService {
     pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
         let Some(mirrored) = request.mirrored.as_deref() else { return };
         for other in
-            [in_other_form(request, mirrored), unchanged(request, mirrored)].into_iter().flatten()
+            [request_for_other_form(request, mirrored), unrewritten_request(request, mirrored)]
+                .into_iter()
+                .flatten()
         {
             self.cache
                 .invalidate_stale(&keys::key(self, request, &other), request.is_personal())
@@ -119,7 +122,10 @@ impl MirrorService {
     }
 }
 
-fn in_other_form(request: &ProxyRequest, mirrored: &MirrorRequest) -> Option<MirrorRequest> {
+fn request_for_other_form(
+    request: &ProxyRequest,
+    mirrored: &MirrorRequest,
+) -> Option<MirrorRequest> {
     let located = &*mirrored.located;
     let accept = request.preset()?.other_form(located.resource.accept)?;
     let resource = Resource { accept, ..located.resource.clone() };
@@ -129,6 +135,6 @@ fn in_other_form(request: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Mir
     })
 }
 
-fn text<'a>(fields: &'a HeaderMap, name: &HeaderName) -> &'a str {
+fn header_text<'a>(fields: &'a HeaderMap, name: &HeaderName) -> &'a str {
     fields.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

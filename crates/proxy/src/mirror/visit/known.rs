@@ -11,14 +11,14 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CacheStatus;
 use straightway_mirrors::{Form, HubQuestion, HubRequest, Place};
 
-use super::{MirrorVisit, as_client, joined, opens, set_body};
+use super::{MirrorVisit, as_client, grants_access, join_name_and_body, set_body};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::former;
 use crate::mirror::reader::{NodePath, OwnReader};
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, MirrorStep, parsed};
+use crate::request::mirrored::{BodyName, MirrorStep, parse_header};
 
 /// Maximum number of revisions to search for a file. Also limits how many cached files are checked to prove that a client may read a
 /// repository.
@@ -31,11 +31,11 @@ pub(in crate::mirror) struct FromList;
 impl MirrorVisit<'_> {
     /// Answers the request from stored file lists, or from the same file in another revision. Returns `None` if the cache has too little
     /// information.
-    pub(super) async fn known(&self) -> Option<ProxyResponse> {
+    pub(super) async fn answer_from_known_files(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();
         match self.mirrored.form() {
             Form::Document(_) => {
-                Some(from_list(self.client, self.reader().answer_from_list(&hub?).await?))
+                Some(to_stale_response(self.client, self.reader().answer_from_list(&hub?).await?))
             }
             Form::File | Form::Blob => Box::pin(self.known_file(hub, self.node_path())).await,
         }
@@ -48,7 +48,7 @@ impl MirrorVisit<'_> {
         let reader = self.reader();
         let pointer = match hub.commit() {
             Some(commit) => Some(commit.to_owned()),
-            None => reader.pointer(&hub).await.map(|(_, commit)| commit),
+            None => reader.resolve_stored_revision(&hub).await.map(|(_, commit)| commit),
         };
         let answered = last.and_then(|fields| HubRequest::commit_of(fields).or(pointer.as_deref()));
         let pinned = reader.recorded_commit(&hub, pointer.as_deref().or(answered)).await?;
@@ -58,7 +58,7 @@ impl MirrorVisit<'_> {
                 let path = format!("{}{}/{file}", pinned.repository.files_path(), pinned.revision);
                 Box::pin(self.known_file(Some(pinned), reader.locate(&path)?)).await
             }
-            _ => Some(from_list(self.client, reader.answer_from_list(&pinned).await?)),
+            _ => Some(to_stale_response(self.client, reader.answer_from_list(&pinned).await?)),
         }
     }
 
@@ -72,11 +72,11 @@ impl MirrorVisit<'_> {
 
     /// Returns the file from the branch's newer commit, if the branch has moved since the response with the headers `stale` was cached.
     /// Serving the stale response would mix files from two commits.
-    pub(super) async fn newer_than(&self, stale: &HeaderMap) -> Option<ProxyResponse> {
+    pub(super) async fn file_in_newer_commit(&self, stale: &HeaderMap) -> Option<ProxyResponse> {
         let hub = self.hub_request()?;
         let former = HubRequest::commit_of(stale)?;
-        let (age, commit) = self.reader().pointer(&hub).await?;
-        if commit == former || Some(age) >= parsed(stale, &AGE) {
+        let (age, commit) = self.reader().resolve_stored_revision(&hub).await?;
+        if commit == former || Some(age) >= parse_header(stale, &AGE) {
             return None;
         }
         // The records have chosen already.
@@ -86,13 +86,13 @@ impl MirrorVisit<'_> {
         let stored = self.stored_files(&hub).await;
         let pinned = HubRequest { revision: commit, ..hub };
         let named = self.name_in_commit(&pinned, &stored).await.ok()?;
-        let paths = self.in_revisions(&pinned, pinned.commit(), &stored);
+        let paths = self.candidate_paths(&pinned, pinned.commit(), &stored);
         // Also for `HEAD`, because the stale file is better than a name without bytes.
         self.stored_body(named, &paths).await
     }
 
-    pub(super) fn standing_in(&self, mut response: ProxyResponse) -> ProxyResponse {
-        response.restate(Served::Stale, Reason::OriginError);
+    pub(super) fn mark_as_substitute(&self, mut response: ProxyResponse) -> ProxyResponse {
+        response.override_result(Served::Stale, Reason::OriginError);
         // The lifetime of another URL does not hold for this one.
         let directives =
             if self.mirrored.credentials.is_some() { "private, no-cache" } else { "no-cache" };
@@ -119,7 +119,7 @@ impl MirrorVisit<'_> {
     }
 
     /// Builds a cache request through `reader`, using the client's method, because the response is sent to the client.
-    pub(super) fn for_client(
+    pub(super) fn request_for_client(
         &self,
         reader: OwnReader<'_>,
         path: &NodePath,
@@ -148,7 +148,7 @@ impl MirrorVisit<'_> {
         requested: NodePath,
     ) -> Option<ProxyResponse> {
         let mut paths = vec![requested.clone()];
-        let mut named = self.reader().known(&requested, MirrorStep::Name).await;
+        let mut named = self.reader().get_stored_or_public(&requested, MirrorStep::Name).await;
         if let Some(hub) = hub {
             let stored = self.stored_files(&hub).await;
             if named.is_none() {
@@ -156,14 +156,16 @@ impl MirrorVisit<'_> {
                 let pinned = HubRequest { revision: commit, ..hub.clone() };
                 match self.name_in_commit(&pinned, &stored).await {
                     Ok(found) => named = Some(found),
-                    Err(listed) => return self.without_name(&pinned, listed?, &stored).await,
+                    Err(listed) => {
+                        return self.answer_from_file_list(&pinned, listed?, &stored).await;
+                    }
                 }
             }
             let commit = HubRequest::commit_of(named.as_ref()?.head.headers());
-            paths.extend(self.in_revisions(&hub, commit, &stored));
+            paths.extend(self.candidate_paths(&hub, commit, &stored));
         }
         if self.client.method == Method::HEAD {
-            return self.by_name(named?).await.ok();
+            return self.fetch_named_body(named?).await.ok();
         }
         self.stored_body(named?, &paths).await
     }
@@ -176,18 +178,20 @@ impl MirrorVisit<'_> {
         stored: &[String],
     ) -> Result<ProxyResponse, Option<Response<String>>> {
         let reader = self.reader();
-        let paths = self.in_revisions(pinned, pinned.commit(), stored);
+        let paths = self.candidate_paths(pinned, pinned.commit(), stored);
         let (in_commit, others) = paths.split_first().ok_or(None)?;
-        if let Some(named) = reader.known(in_commit, MirrorStep::Name).await {
+        if let Some(named) = reader.get_stored_or_public(in_commit, MirrorStep::Name).await {
             return Ok(named);
         }
         let listed = reader.answer_from_list(pinned).await.ok_or(None)?;
         let Some(tag) = listed.headers().get(ETAG) else { return Err(Some(listed)) };
         for path in others {
-            let Some(mut named) = reader.known(path, MirrorStep::Name).await else { continue };
+            let Some(mut named) = reader.get_stored_or_public(path, MirrorStep::Name).await else {
+                continue;
+            };
             let fields = named.head.headers_mut();
             if let Some(former) =
-                former::restored(fields).filter(|former| former.get(ETAG) == Some(tag))
+                former::extract_headers(fields).filter(|former| former.get(ETAG) == Some(tag))
             {
                 *fields = former;
             }
@@ -201,14 +205,14 @@ impl MirrorVisit<'_> {
 
     /// Answers from the commit's file list for a file that is not cached for this client. Returns a 404 if the file is not listed. Answers
     /// a `HEAD` only if the client may read another file in the repository.
-    async fn without_name(
+    async fn answer_from_file_list(
         &self,
         pinned: &HubRequest,
         listed: Response<String>,
         stored: &[String],
     ) -> Option<ProxyResponse> {
         if listed.status() == StatusCode::NOT_FOUND {
-            return Some(from_list(self.client, listed));
+            return Some(to_stale_response(self.client, listed));
         }
         if self.client.method != Method::HEAD {
             return None;
@@ -217,8 +221,8 @@ impl MirrorVisit<'_> {
         let files = pinned.repository.files_path();
         for file in stored.iter().take(MAX_TRIES) {
             let Some(path) = reader.locate(&format!("{files}{file}")) else { continue };
-            if reader.known(&path, MirrorStep::Name).await.is_some() {
-                return Some(from_list(self.client, listed));
+            if reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some() {
+                return Some(to_stale_response(self.client, listed));
             }
         }
         None
@@ -232,9 +236,9 @@ impl MirrorVisit<'_> {
             return Vec::new();
         };
         let Some(prefix) = path.located.target.key.strip_suffix(ANY) else { return Vec::new() };
-        let readers = reader.and_anonymous().into_iter();
+        let readers = reader.with_anonymous_fallback().into_iter();
         let ends: Vec<_> =
-            readers.flat_map(|reader| reader.key_ends(&path, MirrorStep::Name)).collect();
+            readers.flat_map(|reader| reader.key_suffixes(&path, MirrorStep::Name)).collect();
         let file = |key: &String| {
             let rest = key.strip_prefix(prefix)?;
             ends.iter().find_map(|end| rest.strip_suffix(end)).map(str::to_owned)
@@ -244,7 +248,7 @@ impl MirrorVisit<'_> {
 
     /// Returns the paths to try for a file: first in `commit`, then in other revisions. Always includes the default branch, because its
     /// cache entries may be on other members.
-    fn in_revisions(
+    fn candidate_paths(
         &self,
         hub: &HubRequest,
         commit: Option<&str>,
@@ -271,16 +275,16 @@ impl MirrorVisit<'_> {
     ) -> Option<ProxyResponse> {
         let reader = self.reader();
         let request = |reader: OwnReader<'_>, path, step: MirrorStep| {
-            let fields = self.selection(&step);
-            self.for_client(reader, path, step, fields)
+            let fields = self.range_and_conditions(&step);
+            self.request_for_client(reader, path, step, fields)
         };
         let is_bytes =
             |body: &ProxyResponse| matches!(body.head.status().as_u16(), 200 | 206 | 304 | 416);
-        let Some(name) = BodyName::of(named.head.headers()) else {
+        let Some(name) = BodyName::from_headers(named.head.headers()) else {
             let whole = request(reader.anonymous(), paths.first()?, MirrorStep::Whole);
-            return reader.stored_for(whole).await.filter(is_bytes);
+            return reader.get_stored_for(whole).await.filter(is_bytes);
         };
-        if !self.expects(&name) {
+        if !self.satisfies_if_match(&name) {
             return None;
         }
         let mut tried = BTreeSet::new();
@@ -289,11 +293,11 @@ impl MirrorVisit<'_> {
         for path in paths.iter().take(count) {
             let request = request(reader, path, MirrorStep::Body(name.clone()));
             if tried.insert(request.key().to_owned())
-                && let Some(body) = reader.stored_for(request).await
+                && let Some(body) = reader.get_stored_for(request).await
                 && is_bytes(&body)
-                && opens(&named.head, &body.head)
+                && grants_access(&named.head, &body.head)
             {
-                return Some(joined(named, body));
+                return Some(join_name_and_body(named, body));
             }
         }
         None
@@ -301,7 +305,7 @@ impl MirrorVisit<'_> {
 }
 
 /// Converts `answer`, which was generated from a file list or artifact record, into a client response marked as stale.
-pub(in crate::mirror) fn from_list(
+pub(in crate::mirror) fn to_stale_response(
     request: &ProxyRequest,
     answer: Response<impl Into<Bytes>>,
 ) -> ProxyResponse {

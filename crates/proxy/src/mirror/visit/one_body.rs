@@ -8,27 +8,29 @@ use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::Digest;
 
-use super::{MirrorVisit, opens};
+use super::{MirrorVisit, grants_access};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::reader::NodePath;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorRequest, MirrorStep, parsed};
+use crate::request::mirrored::{
+    BodyName, DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, parse_header,
+};
 use crate::route::LocatedResource;
 
 impl MirrorVisit<'_> {
     /// Returns the file's public name entry (a bodiless response that points to a shared body), if that body is cached. Only the service's
     /// response to an anonymous request creates a public entry.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
-        let stored = self.reader().stored(&self.node_path(), MirrorStep::Name).await?;
+        let stored = self.reader().get_stored(&self.node_path(), MirrorStep::Name).await?;
         // A name that only answered a `HEAD` was not compared with the index.
         let is_listed =
             self.mirrored.located.listing.as_ref().is_some_and(|listing| listing.digest.is_some());
-        let lacks_digest = is_listed && !stored.head.headers().contains_key(DIGEST);
+        let lacks_digest = is_listed && !stored.head.headers().contains_key(DIGEST_HEADER);
         if lacks_digest || !self.has_body(&stored.head).await || self.has_whole().await {
             return None;
         }
         let name = MirrorRequest { step: MirrorStep::Name, ..self.mirrored.clone() };
-        if let Some(fresh) = self.stored(name, false).await
+        if let Some(fresh) = self.find_stored(name, false).await
             && fresh.head.headers().get(ETAG) == stored.head.headers().get(ETAG)
         {
             return Some(fresh);
@@ -45,24 +47,28 @@ impl MirrorVisit<'_> {
         let reader = self.reader();
         let path = NodePath { located, ..self.node_path() };
         let request = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
-        reader.stored_for(request).await.is_some()
+        reader.get_stored_for(request).await.is_some()
     }
 
     /// Whether the body that the headers of `named` identify is cached or being downloaded.
     async fn has_body(&self, named: &Response<()>) -> bool {
         let is_found = named.status() == StatusCode::OK;
-        let Some(name) = BodyName::of(named.headers()).filter(|_| is_found) else {
+        let Some(name) = BodyName::from_headers(named.headers()).filter(|_| is_found) else {
             return false;
         };
         let reader = self.reader();
         let step = MirrorStep::Body(name);
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
-        let len = parsed::<u64>(named.headers(), &LENGTH);
-        if let Some(body) = self.mirrors.bodies.in_flight.arriving(request.key(), |_| true) {
-            return may_be_equal(len, body.len);
+        let len = parse_header::<u64>(named.headers(), &LENGTH_HEADER);
+        if let Some(body) =
+            self.mirrors.bodies.in_flight.find_arriving_body(request.key(), |_| true)
+        {
+            return lengths_may_match(len, body.len);
         }
-        let body = reader.stored_for(request).await;
-        body.is_some_and(|body| opens(named, &body.head) && may_be_equal(len, length(&body)))
+        let body = reader.get_stored_for(request).await;
+        body.is_some_and(|body| {
+            grants_access(named, &body.head) && lengths_may_match(len, content_length(&body))
+        })
     }
 
     /// Returns the anonymously cached copy of the file, if its digest or `ETag` matches the body that `request` asks for.
@@ -76,14 +82,22 @@ impl MirrorVisit<'_> {
         let everybody = self.reader().anonymous();
         let path = self.node_path();
         let head = everybody.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
-        if !may_be_equal(parsed(named, &LENGTH), length(&everybody.stored_for(head).await?)) {
+        if !lengths_may_match(
+            parse_header(named, &LENGTH_HEADER),
+            content_length(&everybody.get_stored_for(head).await?),
+        ) {
             return None;
         }
-        let whole = self.for_client(everybody, &path, MirrorStep::Whole, self.selection(step));
-        let whole = everybody.stored_for(whole).await?;
+        let whole = self.request_for_client(
+            everybody,
+            &path,
+            MirrorStep::Whole,
+            self.range_and_conditions(step),
+        );
+        let whole = everybody.get_stored_for(whole).await?;
         let fields = whole.head.headers();
         let is_same = match &name.digest {
-            Some(digest) => parsed::<Digest>(fields, &DIGEST).as_ref() == Some(digest),
+            Some(digest) => parse_header::<Digest>(fields, &DIGEST_HEADER).as_ref() == Some(digest),
             None => fields.get(ETAG) == Some(&name.etag),
         };
         (is_same && matches!(whole.head.status().as_u16(), 200 | 206 | 304)).then_some(whole)
@@ -91,12 +105,12 @@ impl MirrorVisit<'_> {
 }
 
 /// Returns the response's `Content-Length`.
-fn length(response: &ProxyResponse) -> Option<u64> {
-    parsed(response.head.headers(), &CONTENT_LENGTH)
+fn content_length(response: &ProxyResponse) -> Option<u64> {
+    parse_header(response.head.headers(), &CONTENT_LENGTH)
 }
 
 /// Whether two lengths are equal, or either is unknown. Matching `ETag`s are not enough, because some services use one `ETag` for all
 /// representations of a file.
-fn may_be_equal(len: Option<u64>, other: Option<u64>) -> bool {
+fn lengths_may_match(len: Option<u64>, other: Option<u64>) -> bool {
     len.zip(other).is_none_or(|(len, other)| len == other)
 }

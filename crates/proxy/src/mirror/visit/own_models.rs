@@ -12,7 +12,7 @@ use straightway_mirrors::record::{ArtifactRecord, StoredRecord, hub_answer};
 use straightway_mirrors::{ArtifactName, HubQuestion, HubRequest, Place, Preset, file_of_raw};
 use tokio::time::timeout;
 
-use super::{Answer, MirrorVisit, as_client, finish, locate, own_answer};
+use super::{Answer, MirrorVisit, as_client, finish, local_response, locate};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::hot::AnswerBasis;
 use crate::mirror::lfs::read_all;
@@ -29,12 +29,12 @@ use crate::upstream::{OriginError, RequestBody};
 
 /// Maximum length of a `paths-info` request body.
 const MAX_QUERY_BYTES: usize = 1 << 20;
-const ONLY_FILES: &str =
+const ONLY_FILES_MESSAGE: &str =
     "this model was imported from a folder, so the node only lists and sends its files";
-const NO_REVISION: &str = "this model was imported from a folder, and has no such revision";
+const NO_REVISION_MESSAGE: &str = "this model was imported from a folder, and has no such revision";
 /// The `Cache-Control` value for responses about an imported model, which the next import may change. Files requested by commit ID never
 /// change and do not get this value.
-const CHANGING: HeaderValue = HeaderValue::from_static("no-cache");
+const MUTABLE_CACHE_CONTROL: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// A client's request for a model that was imported from a local folder.
 struct OwnModelVisit<'a> {
@@ -83,7 +83,7 @@ impl MirrorService {
             let mut asked = HubRequest::of(preset, &visit.place);
             if let Some(body) = body {
                 if !is_query(client) {
-                    return Ok(visit.respond(preset.refusal(typed.path, ONLY_FILES)));
+                    return Ok(visit.respond(preset.refusal(typed.path, ONLY_FILES_MESSAGE)));
                 }
                 let body = timeout(client.route.settings.response_timeout, body).await;
                 let body = body.map_err(|late| OriginError::Request(late.into()))?;
@@ -95,7 +95,7 @@ impl MirrorService {
                 None if HubRequest::of_auth_check(preset, typed.path).is_some() => {
                     Ok(visit.respond(HubRequest::access_granted()))
                 }
-                None => Ok(visit.respond(preset.absence(typed.path, ONLY_FILES))),
+                None => Ok(visit.respond(preset.absence(typed.path, ONLY_FILES_MESSAGE))),
             }
         })
     }
@@ -103,12 +103,12 @@ impl MirrorService {
 
 impl OwnModelVisit<'_> {
     async fn answer(&self, asked: &HubRequest) -> Answer {
-        let records = RecordReader::of_model(self.reader, &asked.repository).await;
+        let records = RecordReader::load_for_model(self.reader, &asked.repository).await;
         // Clients remember a 404, so records that cannot be read must not cause one.
         let records =
             records.filter(|records| !records.all().is_empty()).ok_or(OriginError::OwnModel)?;
-        let Some(model) = version_named(records.all(), &asked.revision) else {
-            let mut absence = self.preset.absence(&self.place.path, NO_REVISION);
+        let Some(model) = find_version(records.all(), &asked.revision) else {
+            let mut absence = self.preset.absence(&self.place.path, NO_REVISION_MESSAGE);
             absence
                 .headers_mut()
                 .insert("x-error-code", HeaderValue::from_static("RevisionNotFound"));
@@ -119,7 +119,7 @@ impl OwnModelVisit<'_> {
             if let Some(file) = model.files.iter().find(|file| file.name == name) {
                 let mut response = self.stored_file(&model.path_of(file)).await?;
                 if asked.commit().is_none() {
-                    response.head.headers_mut().insert(CACHE_CONTROL, CHANGING);
+                    response.head.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
                 }
                 return Ok(response);
             }
@@ -148,28 +148,31 @@ impl OwnModelVisit<'_> {
         };
         let (visit, _) = MirrorVisit::new(mirrors, &pinned, self.preset, *located, source.clone());
         let response = finish(client, self.preset, visit.run().await?);
-        let pull = Pull::of(client, self.preset, &self.place, &response.head);
-        visit.count(pull.as_ref());
-        Ok(derived(response, pull))
+        let pull = Pull::from_response(client, self.preset, &self.place, &response.head);
+        visit.count_pull(pull.as_ref());
+        Ok(mark_as_derived(response, pull))
     }
 
     fn respond(&self, mut answer: Response<String>) -> ProxyResponse {
-        answer.headers_mut().insert(CACHE_CONTROL, CHANGING);
-        derived(own_answer(self.reader.client, self.preset, answer, Reason::OwnAnswer), None)
+        answer.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
+        mark_as_derived(
+            local_response(self.reader.client, self.preset, answer, Reason::OwnAnswer),
+            None,
+        )
     }
 }
 
 /// Marks `response` as briefly reusable by this thread. Even a stored file is marked as *derived* (generated by the node), so that the rest
 /// of its body is never requested from the origin.
-fn derived(mut response: ProxyResponse, pull: Option<Pull>) -> ProxyResponse {
-    AnswerBasis::forget(&mut response);
-    AnswerBasis::derive(&mut response);
-    AnswerBasis::settle(&mut response, pull);
+fn mark_as_derived(mut response: ProxyResponse, pull: Option<Pull>) -> ProxyResponse {
+    AnswerBasis::prevent_reuse(&mut response);
+    AnswerBasis::mark_derived(&mut response);
+    AnswerBasis::attach(&mut response, pull);
     response
 }
 
 /// Finds the folder-imported model version for `revision`, which is a commit ID or a branch. For a branch, the most recent assignment wins.
-fn version_named<'a>(
+fn find_version<'a>(
     mut records: Vec<&'a StoredRecord>,
     revision: &str,
 ) -> Option<&'a ArtifactRecord> {

@@ -22,16 +22,16 @@ use straightway_mirrors::{Form, Resource, Rewrite};
 use tokio::task::spawn_blocking;
 
 use super::MirrorVisit;
-use super::known::from_list;
+use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
-use crate::mirror::lists::bytes_of;
+use crate::mirror::lists::read_to_vec;
 use crate::mirror::reader::NodePath;
 use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, set};
+use crate::request::mirrored::{MirrorStep, set_header};
 use crate::route::{LocatedResource, MirrorRouting};
 
 /// Maximum length of a package page that is read into memory. A longer page is replaced by one generated from the artifact records.
@@ -55,9 +55,10 @@ impl MirrorVisit<'_> {
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records).map(Some));
         // While the service is asked, a login may lose its access at any time.
-        let reuse = self.mirrors.reuse(client.is_offline());
-        let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
-        let made = self.mirrors.recent.pages.get(key, reuse, making).await;
+        let reuse = self.mirrors.reuse_policy(client.is_offline());
+        let key =
+            (records.result_cache_key(), self.request(MirrorStep::Whole, None).key().to_owned());
+        let made = self.mirrors.recent.pages.get_or_compute(key, reuse, making).await;
         Some(self.respond_with(made??))
     }
 
@@ -66,7 +67,7 @@ impl MirrorVisit<'_> {
     pub(super) async fn with_kept_versions(&self, fields: &HeaderMap) -> Option<ProxyResponse> {
         let reader = self.reader();
         let path = self.node_path();
-        let records = RecordReader::of(reader, &path.located.place).await?;
+        let records = RecordReader::load(reader, &path.located.place).await?;
         let mut kept = records.all();
         kept.retain(|record| record.is_kept);
         kept.first()?;
@@ -79,24 +80,26 @@ impl MirrorVisit<'_> {
         if tag.is_some() && whole.get(&key).is_some() {
             return None;
         }
-        let reuse = if tag.is_some() { self.mirrors.reuse(true) } else { ReusePolicy::default() };
+        let reuse =
+            if tag.is_some() { self.mirrors.reuse_policy(true) } else { ReusePolicy::default() };
         // The client's own response may be a 304, or have no body.
-        let sent = match reader.stored(&path, MirrorStep::Whole).await {
+        let sent = match reader.get_stored(&path, MirrorStep::Whole).await {
             None => reader.send(request).await?,
             Some(stored) => stored,
         };
         let making = Box::pin(async {
-            let mut page = self.read_into(page, bytes_of(sent, MAX_PAGE_BYTES).await.ok()?).await?;
+            let mut page =
+                self.parse_page(page, read_to_vec(sent, MAX_PAGE_BYTES).await.ok()?).await?;
             let added = self.add_records(&mut page, &records, kept, PageEdit::Complete).await;
             if !added.is_changed {
                 whole.insert(&key, added.has_each_file);
                 return None;
             }
-            self.write(page).await.map(Some)
+            self.render_page(page).await.map(Some)
         });
-        let mut response =
-            self.respond_with(self.mirrors.recent.pages.get(&key, reuse, making).await??);
-        response.restate(Served::Stale, Reason::OwnAnswer);
+        let mut response = self
+            .respond_with(self.mirrors.recent.pages.get_or_compute(&key, reuse, making).await??);
+        response.override_result(Served::Stale, Reason::OwnAnswer);
         Some(response)
     }
 
@@ -105,7 +108,7 @@ impl MirrorVisit<'_> {
     pub(super) async fn lists_kept_files(&self, fields: &HeaderMap) -> bool {
         let reader = self.reader();
         let path = self.node_path();
-        let Some(records) = RecordReader::of(reader, &path.located.place).await else {
+        let Some(records) = RecordReader::load(reader, &path.located.place).await else {
             return false;
         };
         let request = || reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
@@ -133,14 +136,14 @@ impl MirrorVisit<'_> {
         // The files of a private index may lie on a public host, under paths that only its page tells.
         visible.retain(|record| has_page || record.reason == RecordReason::Imported);
         for bytes in [last, imported].into_iter().flatten() {
-            page = self.read_into(page, bytes).await?;
+            page = self.parse_page(page, bytes).await?;
         }
         if is_offline {
-            is_changed |= self.drop_absent(&mut page, records).await;
+            is_changed |= self.remove_uncached_links(&mut page, records).await;
         }
         is_changed |=
             self.add_records(&mut page, records, visible, PageEdit::Overrule).await.is_changed;
-        self.write(Some(page).filter(|_| is_changed)?).await
+        self.render_page(Some(page).filter(|_| is_changed)?).await
     }
 
     async fn has_page_at_former_path(&self) -> bool {
@@ -156,7 +159,7 @@ impl MirrorVisit<'_> {
     /// Reads the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
     /// former paths.
     async fn last_page(&self, former_links: Option<u8>) -> Option<Vec<u8>> {
-        let mut get = self.client.derived(Method::GET, HeaderMap::new());
+        let mut get = self.client.subrequest(Method::GET, HeaderMap::new());
         get.client.takes_mapped = false;
         get.client.former_links = former_links;
         let visit = MirrorVisit {
@@ -165,11 +168,12 @@ impl MirrorVisit<'_> {
             source: self.source.clone(),
             ..*self
         };
-        let stored = match visit.reader().known(&self.node_path(), MirrorStep::Whole).await {
-            None => visit.stored_elsewhere().await?,
-            Some(stored) => stored,
-        };
-        bytes_of(stored, MAX_PAGE_BYTES).await.ok()
+        let stored =
+            match visit.reader().get_stored_or_public(&self.node_path(), MirrorStep::Whole).await {
+                None => visit.stored_elsewhere().await?,
+                Some(stored) => stored,
+            };
+        read_to_vec(stored, MAX_PAGE_BYTES).await.ok()
     }
 
     /// Reads the npm package document, with relative links, that older releases stored on import before artifact records existed.
@@ -180,8 +184,8 @@ impl MirrorVisit<'_> {
         let full = reader.locate(&located.place.path)?;
         let resource = Resource { form: Form::Document(None), ..full.located.resource.clone() };
         let located = Arc::new(LocatedResource { resource, ..(*full.located).clone() });
-        let stored = reader.stored(&NodePath { located, ..full }, MirrorStep::Whole).await?;
-        bytes_of(stored, MAX_PAGE_BYTES).await.ok()
+        let stored = reader.get_stored(&NodePath { located, ..full }, MirrorStep::Whole).await?;
+        read_to_vec(stored, MAX_PAGE_BYTES).await.ok()
     }
 
     /// Adds the files of the records in `added` to `page`, if they are cached and this client may read them.
@@ -204,7 +208,7 @@ impl MirrorVisit<'_> {
                 }
             }
         }
-        let stored = self.are_stored(records, links).await;
+        let stored = self.check_links_stored(records, links).await;
         let mut is_changed = false;
         let name_of = |record: &StoredRecord, file: &RecordedFile| {
             (record.artifact.version.clone(), file.name.clone())
@@ -225,19 +229,19 @@ impl MirrorVisit<'_> {
     }
 
     /// Removes links to uncached mirror files from `page`. Returns whether any link was removed.
-    async fn drop_absent(&self, page: &mut Page, records: &RecordReader<'_>) -> bool {
+    async fn remove_uncached_links(&self, page: &mut Page, records: &RecordReader<'_>) -> bool {
         let mut links = Vec::new();
         page.retain(&mut |link| {
             links.push(link.to_owned());
             true
         });
-        let stored = self.are_stored(records, links).await;
+        let stored = self.check_links_stored(records, links).await;
         page.retain(&mut |link| stored.get(link) != Some(&false));
         stored.values().any(|is_stored| !is_stored)
     }
 
     /// Maps each link to whether its file is stored. Omits links that do not point to a file on this mirror.
-    async fn are_stored(
+    async fn check_links_stored(
         &self,
         records: &RecordReader<'_>,
         links: Vec<String>,
@@ -281,31 +285,33 @@ impl MirrorVisit<'_> {
         node + self.client.route_path()
     }
 
-    async fn read_into(&self, mut page: Page, bytes: Vec<u8>) -> Option<Page> {
+    async fn parse_page(&self, mut page: Page, bytes: Vec<u8>) -> Option<Page> {
         let base = self.link_base();
         spawn_blocking(move || page.read(&bytes, &base).then_some(page)).await.ok()?
     }
 
-    async fn write(&self, page: Page) -> Option<Response<Bytes>> {
+    async fn render_page(&self, page: Page) -> Option<Response<Bytes>> {
         let accept = self.mirrored.resource().accept;
         let writing = spawn_blocking(move || {
             let mut made = page.write(accept)?;
             let tag = HEXLOWER.encode(&Sha256::digest(made.body())[..16]);
-            set(made.headers_mut(), ETAG, format!("\"{tag}\""));
+            set_header(made.headers_mut(), ETAG, format!("\"{tag}\""));
             Some(made.map(|text| text.into_bytes().into_boxed_slice().into()))
         });
         writing.await.ok()?
     }
 
     fn respond_with(&self, mut made: Response<Bytes>) -> ProxyResponse {
-        if self.selection(&MirrorStep::Whole).get(IF_NONE_MATCH) == made.headers().get(ETAG) {
+        if self.range_and_conditions(&MirrorStep::Whole).get(IF_NONE_MATCH)
+            == made.headers().get(ETAG)
+        {
             *made.status_mut() = StatusCode::NOT_MODIFIED;
             *made.body_mut() = Bytes::new();
         }
         let fields = [(VARY, "accept, authorization"), (CACHE_CONTROL, "private, no-cache")];
         made.headers_mut()
             .extend(fields.map(|(name, value)| (name, HeaderValue::from_static(value))));
-        from_list(self.client, made)
+        to_stale_response(self.client, made)
     }
 }
 
@@ -316,5 +322,5 @@ fn page_version<'a>(
     fields: &'a HeaderMap,
 ) -> impl Hash + use<'a> {
     let version = (fields.get(ETAG).or(fields.get(DATE)), fields.get(CONTENT_LENGTH));
-    (records.state(), request.key().to_owned(), version)
+    (records.result_cache_key(), request.key().to_owned(), version)
 }

@@ -11,8 +11,11 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::range::{Decision, decide};
 use straightway_mirrors::{HubRequest, Preset, file_of_raw, raw_pointer};
 
-use super::response::{as_client, finish, own_answer, set_body};
-use super::{Answer, BY_DATE, BY_TAG, SILENT_ORIGIN_TIMEOUT, has_failed, is_found, locate};
+use super::response::{as_client, finish, local_response, set_body};
+use super::{
+    Answer, OTHER_CONDITIONAL_HEADERS, RANGE_AND_ETAG_HEADERS, SILENT_ORIGIN_TIMEOUT,
+    indicates_outage, is_found, locate,
+};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::hot::AnswerBasis;
 use crate::mirror::reader::OwnReader;
@@ -25,8 +28,8 @@ use crate::request::ProxyRequest;
 use crate::route::MirrorRouting;
 
 /// The user name in a `whoami` response when the service is unavailable to check the token. The response grants no access.
-const UNVERIFIED: &str = "(unverified)";
-const NO_LOGIN: &str = "the request has no token; log in first";
+const UNVERIFIED_USER_NAME: &str = "(unverified)";
+const NO_LOGIN_MESSAGE: &str = "the request has no token; log in first";
 
 /// A client's `GET` or `HEAD` of a path that the mirror does not cache.
 pub(super) struct PassedVisit<'a> {
@@ -41,45 +44,55 @@ impl PassedVisit<'_> {
     pub(super) async fn answer(&self) -> Answer {
         let path = as_client(self.client, "").path;
         let token_name = self.client.client.token_name.as_deref();
-        if let Some(mut user) = self.preset.whoami(path, token_name.unwrap_or(UNVERIFIED)) {
+        if let Some(mut user) = self.preset.whoami(path, token_name.unwrap_or(UNVERIFIED_USER_NAME))
+        {
             if token_name.is_some() {
                 return Ok(self.respond(user));
             }
             if !self.client.headers.contains_key(AUTHORIZATION) {
-                user = self.preset.refusal(path, NO_LOGIN);
+                user = self.preset.refusal(path, NO_LOGIN_MESSAGE);
                 *user.status_mut() = StatusCode::UNAUTHORIZED;
             }
-            return self.pass_or(async { Some(self.respond(user)) }.boxed(), has_failed).await;
+            return self
+                .forward_or_substitute(async { Some(self.respond(user)) }.boxed(), indicates_outage)
+                .await;
         }
         if let Some(pong) = self.preset.ping(path) {
-            return self.pass_or(async { Some(self.respond(pong)) }.boxed(), has_failed).await;
+            return self
+                .forward_or_substitute(async { Some(self.respond(pong)) }.boxed(), indicates_outage)
+                .await;
         }
         if let Some(request) = HubRequest::of_auth_check(self.preset, path) {
-            return self.pass_or(self.auth_check(&request).boxed(), has_failed).await;
+            return self
+                .forward_or_substitute(self.auth_check(&request).boxed(), indicates_outage)
+                .await;
         }
         match file_of_raw(path).filter(|_| self.preset.is_hub()) {
             // Also after a refusal, because the route's credentials or a keep may open the file.
             Some(file) => {
-                self.pass_or(self.raw(&file).boxed(), |response| !is_about_file(response)).await
+                self.forward_or_substitute(self.answer_raw(&file).boxed(), |response| {
+                    !is_conclusive(response)
+                })
+                .await
             }
-            None => self.pass().await,
+            None => self.forward().await,
         }
     }
 
     /// Passes the request on to the service, never with the route's credentials.
-    async fn pass(&self) -> Answer {
-        let passed = self.source.pass(&self.mirrors.cache, self.client).await?;
+    async fn forward(&self) -> Answer {
+        let passed = self.source.bypass(&self.mirrors.cache, self.client).await?;
         Ok(finish(self.client, self.preset, passed))
     }
 
     /// Forwards the request to the service. Falls back to `substitute` if the service is unreachable or times out, or if `is_useless`
     /// returns true for its response.
-    async fn pass_or(
+    async fn forward_or_substitute(
         &self,
         substitute: BoxFuture<'_, Option<ProxyResponse>>,
         is_useless: fn(&ProxyResponse) -> bool,
     ) -> Answer {
-        let mut passing = pin!(self.pass());
+        let mut passing = pin!(self.forward());
         match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, passing.as_mut()).await {
             Ok(Ok(response)) if !is_useless(&response) => Ok(response),
             Ok(failure) => substitute.await.map_or(failure, Ok),
@@ -104,19 +117,23 @@ impl PassedVisit<'_> {
             credentials: credentials.as_ref(),
             source: &self.source,
         };
-        if RecordReader::of_model(reader, &request.repository).await?.shows_any(|_| true).await {
+        if RecordReader::load_for_model(reader, &request.repository)
+            .await?
+            .may_see_any(|_| true)
+            .await
+        {
             return Some(self.respond(HubRequest::access_granted()));
         }
         reader.redirect_of_alias(request).await
     }
 
     /// Builds the response to a hub `raw/` request from the response for the matching `resolve/` path, `file`.
-    async fn raw(&self, file: &str) -> Option<ProxyResponse> {
+    async fn answer_raw(&self, file: &str) -> Option<ProxyResponse> {
         let mut unconditional = self.client.headers.clone();
-        for name in BY_TAG.into_iter().chain(BY_DATE) {
+        for name in RANGE_AND_ETAG_HEADERS.into_iter().chain(OTHER_CONDITIONAL_HEADERS) {
             unconditional.remove(name);
         }
-        let mut response = self.file(file, Method::HEAD, unconditional).await?;
+        let mut response = self.fetch_file(file, Method::HEAD, unconditional).await?;
         // The redirect of a former name has to stay below `raw/`.
         if let Some(location) = response.head.headers_mut().get_mut(LOCATION) {
             let mirror = self.client.route_path();
@@ -129,15 +146,20 @@ impl PassedVisit<'_> {
             return Some(response);
         }
         match raw_pointer(response.head.headers()) {
-            Some(pointer) => Some(self.respond(self.in_range(pointer)?)),
+            Some(pointer) => Some(self.respond(self.apply_range(pointer)?)),
             None if self.client.method == Method::HEAD => Some(response),
-            None => self.file(file, Method::GET, self.client.headers.clone()).await,
+            None => self.fetch_file(file, Method::GET, self.client.headers.clone()).await,
         }
     }
 
     /// Requests a file through the mirror as this client. Returns `None` if the node can neither serve the file nor tell that it does not
     /// exist.
-    async fn file(&self, path: &str, method: Method, fields: HeaderMap) -> Option<ProxyResponse> {
+    async fn fetch_file(
+        &self,
+        path: &str,
+        method: Method,
+        fields: HeaderMap,
+    ) -> Option<ProxyResponse> {
         let route = self.client.route.clone();
         let uri = format!("{}{path}", route.settings.path).parse().ok()?;
         let host = self.client.client_url().0;
@@ -154,16 +176,16 @@ impl PassedVisit<'_> {
         }
         let mut response =
             self.mirrors.get(&request, self.preset, self.source.clone()).await.ok()?;
-        AnswerBasis::forget(&mut response);
+        AnswerBasis::prevent_reuse(&mut response);
         if response.head.status().is_success() {
             response.head.headers_mut().remove(LOCATION);
         }
-        is_about_file(&response).then_some(response)
+        is_conclusive(&response).then_some(response)
     }
 
     /// Applies the client's `Range` header to a generated response. Needed because the hub's JavaScript client reads a file's length only
     /// from `Content-Range`.
-    fn in_range(&self, mut whole: Response<String>) -> Option<Response<String>> {
+    fn apply_range(&self, mut whole: Response<String>) -> Option<Response<String>> {
         let len = whole.body().len() as u64;
         if let Some(asked) = self.client.headers.get(RANGE)
             && !self.client.headers.contains_key(IF_RANGE)
@@ -179,12 +201,12 @@ impl PassedVisit<'_> {
     }
 
     fn respond(&self, answer: Response<String>) -> ProxyResponse {
-        own_answer(self.client, self.preset, answer, Reason::OwnAnswer)
+        local_response(self.client, self.preset, answer, Reason::OwnAnswer)
     }
 }
 
 /// Whether `response` is conclusive: it serves the file, redirects, or states that the repository has no such file.
-fn is_about_file(response: &ProxyResponse) -> bool {
+fn is_conclusive(response: &ProxyResponse) -> bool {
     let status = response.head.status();
     is_found(response)
         || status.is_redirection()

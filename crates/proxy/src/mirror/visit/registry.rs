@@ -5,12 +5,12 @@ use http::{HeaderMap, Response};
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list, tags_in};
 
-use super::known::from_list;
-use super::{MirrorVisit, opens};
+use super::known::to_stale_response;
+use super::{MirrorVisit, grants_access};
 use crate::cache::response::ProxyResponse;
-use crate::mirror::lists::bytes_of;
+use crate::mirror::lists::read_to_vec;
 use crate::mirror::recorded::RecordReader;
-use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, parsed};
+use crate::request::mirrored::{BodyName, DIGEST_HEADER, MirrorStep, parse_header};
 
 /// Maximum size of a cached tag list, referrers list or manifest that is read into memory.
 const MAX_LIST_BYTES: usize = 4 << 20;
@@ -25,13 +25,13 @@ impl MirrorVisit<'_> {
     ) -> Option<ProxyResponse> {
         let place = &self.mirrored.located.place;
         if let Some(tag) = &records.name.version {
-            let last = last.and_then(|fields| parsed::<String>(fields, &DIGEST));
+            let last = last.and_then(|fields| parse_header::<String>(fields, &DIGEST_HEADER));
             let digest = records
-                .target(tag, last.as_deref())
+                .resolve_tag(tag, last.as_deref())
                 .await
                 .filter(|digest| Some(digest) != last.as_ref())?;
             let path = records.locate(&manifest_path(records, &digest))?;
-            let named = self.reader().known(&path, MirrorStep::Name).await?;
+            let named = self.reader().get_stored_or_public(&path, MirrorStep::Name).await?;
             return self.stored_body(named, &[path]).await;
         }
         // Only an import brings what the registry has not listed.
@@ -49,7 +49,7 @@ impl MirrorVisit<'_> {
             let (_, digest) = place.path.rsplit_once("/referrers/")?;
             self.stored_referrers(records, &digest.replace("%3A", ":"), query).await?
         };
-        Some(from_list(self.client, list))
+        Some(to_stale_response(self.client, list))
     }
 
     /// Returns the tags in the registry's cached tag list, plus the tags whose manifests are cached for this client. Returns `None` if
@@ -88,8 +88,8 @@ impl MirrorVisit<'_> {
             }
         }
         let tag = referrers_tag(subject);
-        let reference = records.target(&tag, None).await.unwrap_or(tag);
-        let lists = [self.last_list().await, manifest(records, &reference).await];
+        let reference = records.resolve_tag(&tag, None).await.unwrap_or(tag);
+        let lists = [self.last_list().await, read_manifest(records, &reference).await];
         Some(referrer_list(&lists.map(Option::unwrap_or_default), recorded, query))
     }
 
@@ -97,9 +97,12 @@ impl MirrorVisit<'_> {
     async fn last_list(&self) -> Option<Vec<u8>> {
         let reader = self.reader();
         let path = self.mirrored.path();
-        bytes_of(reader.known(&reader.locate(path)?, MirrorStep::Whole).await?, MAX_LIST_BYTES)
-            .await
-            .ok()
+        read_to_vec(
+            reader.get_stored_or_public(&reader.locate(path)?, MirrorStep::Whole).await?,
+            MAX_LIST_BYTES,
+        )
+        .await
+        .ok()
     }
 }
 
@@ -107,11 +110,12 @@ fn manifest_path(records: &RecordReader<'_>, reference: &str) -> String {
     format!("{}/manifests/{reference}", records.name.repository)
 }
 
-async fn manifest(records: &RecordReader<'_>, reference: &str) -> Option<Vec<u8>> {
+async fn read_manifest(records: &RecordReader<'_>, reference: &str) -> Option<Vec<u8>> {
     let reader = records.reader;
     let path = records.locate(&manifest_path(records, reference))?;
-    let named = reader.known(&path, MirrorStep::Name).await?.head;
-    let step = MirrorStep::Body(BodyName::of(named.headers())?);
-    let body = reader.stored(&path, step).await.filter(|body| opens(&named, &body.head))?;
-    bytes_of(body, MAX_LIST_BYTES).await.ok()
+    let named = reader.get_stored_or_public(&path, MirrorStep::Name).await?.head;
+    let step = MirrorStep::Body(BodyName::from_headers(named.headers())?);
+    let body =
+        reader.get_stored(&path, step).await.filter(|body| grants_access(&named, &body.head))?;
+    read_to_vec(body, MAX_LIST_BYTES).await.ok()
 }

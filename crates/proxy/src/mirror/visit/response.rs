@@ -8,43 +8,49 @@ use straightway_mirrors::{Client, Preset, announce_xet};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::fields::{is_multipart, map_links};
 use crate::mirror::hot::AnswerBasis;
-use crate::mirror::keys::only;
+use crate::mirror::keys::select_headers;
 use crate::mirror::revoked::restore_status;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS, name_opens};
+use crate::request::mirrored::{
+    DIGEST_HEADER, FORMER_VERSION_HEADER, IMPORTED_HEADER, LENGTH_HEADER, VERIFIED_HEADER,
+    WITNESS_HEADER, name_grants_access,
+};
 
 /// The response headers that are taken from the shared body's cache entry. The other headers come from the per-URL entry that points to the
 /// body.
-const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
+const BODY_HEADERS: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
 /// Whether `named`, a name entry (a bodiless response that points to a shared body), grants access to `body`. Always true if `body` is not
 /// a 2xx response.
-pub(super) fn opens(named: &Response<()>, body: &Response<()>) -> bool {
-    name_opens(named.headers(), body.headers()) || !body.status().is_success()
+pub(super) fn grants_access(named: &Response<()>, body: &Response<()>) -> bool {
+    name_grants_access(named.headers(), body.headers()) || !body.status().is_success()
 }
 
 /// Combines the headers of `named` with the status and content of `body` into one response.
-pub(super) fn joined(mut named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
-    AnswerBasis::join(&mut named, &mut body);
+pub(super) fn join_name_and_body(
+    mut named: ProxyResponse,
+    mut body: ProxyResponse,
+) -> ProxyResponse {
+    AnswerBasis::link_name_to_body(&mut named, &mut body);
     let status = body.head.status();
     if !status.is_success() && !matches!(status.as_u16(), 304 | 416) {
         return body;
     }
     let mut fields = named.head.into_parts().0.headers;
-    for name in OF_BODY {
+    for name in BODY_HEADERS {
         fields.remove(name);
     }
-    fields.extend(only(body.head.headers(), &OF_BODY));
+    fields.extend(select_headers(body.head.headers(), &BODY_HEADERS));
     if is_multipart(status, &fields) {
-        fields.extend(only(body.head.headers(), &["content-type"]));
+        fields.extend(select_headers(body.head.headers(), &["content-type"]));
     }
     // The client may use the body for as long as the name is fresh.
     if !named.result.served.waits_for_origin() && body.result.served == Served::Hit {
         body.result = named.result;
     } else {
-        fields.extend(only(body.head.headers(), &[CACHE_STATUS.as_str()]));
+        fields.extend(select_headers(body.head.headers(), &[CACHE_STATUS.as_str()]));
     }
     *body.head.headers_mut() = fields;
     if named.result.served.waits_for_origin()
@@ -53,7 +59,7 @@ pub(super) fn joined(mut named: ProxyResponse, mut body: ProxyResponse) -> Proxy
     {
         let lifetime = ResponseDirectives::of(body.head.headers(), &[]).max_age.unwrap_or_default();
         body.result.status = CacheStatus::hit(lifetime.as_secs().cast_signed());
-        body.restate(Served::Revalidated, reason);
+        body.override_result(Served::Revalidated, reason);
     }
     body
 }
@@ -70,7 +76,7 @@ pub(super) fn as_client<'a>(request: &'a ProxyRequest, node: &'a str) -> Client<
     }
 }
 
-pub(super) fn own_answer(
+pub(super) fn local_response(
     request: &ProxyRequest,
     preset: &dyn Preset,
     answer: Response<String>,
@@ -93,7 +99,14 @@ pub(super) fn finish(
     restore_status(&mut response.head);
     let fields = response.head.headers_mut();
     let node = request.node_url();
-    for name in [DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS] {
+    for name in [
+        DIGEST_HEADER,
+        FORMER_VERSION_HEADER,
+        IMPORTED_HEADER,
+        LENGTH_HEADER,
+        VERIFIED_HEADER,
+        WITNESS_HEADER,
+    ] {
         fields.remove(name);
     }
     // Some clients do not resolve relative links.

@@ -13,7 +13,7 @@ use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{Class, Form, HubRequest, Preset};
 
 use super::known::FromList;
-use super::{Answer, MirrorVisit, SILENT_ORIGIN_TIMEOUT, has_failed, own_answer};
+use super::{Answer, MirrorVisit, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::hot::AnswerBasis;
@@ -27,7 +27,7 @@ use crate::upstream::{OriginError, StatusClass};
 
 /// How long to wait for an unresponsive service before trying fallbacks. Longer than [`SILENT_ORIGIN_TIMEOUT`], so that a stale response
 /// for the requested URL takes priority.
-pub(in crate::mirror) const KNOWN_AFTER: Duration =
+pub(in crate::mirror) const SUBSTITUTE_DELAY: Duration =
     SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// The fallbacks, in the order in which they are tried. If all fail, the client gets the original result of its request, which may be a
@@ -94,7 +94,7 @@ impl MirrorVisit<'_> {
             {
                 Ok(response)
             }
-            early => Box::pin(self.or_substitute(early, running)).await,
+            early => Box::pin(self.await_or_substitute(early, running)).await,
         }
     }
 
@@ -108,13 +108,13 @@ impl MirrorVisit<'_> {
                 || self.client.preset().is_some_and(Preset::has_index_pages) && has_records())
     }
 
-    async fn or_substitute(
+    async fn await_or_substitute(
         &self,
         early: Option<Answer>,
         mut running: Pin<&mut impl Future<Output = Answer>>,
     ) -> Answer {
         let in_time = match early {
-            None => tokio::time::timeout(KNOWN_AFTER, running.as_mut()).await.ok(),
+            None => tokio::time::timeout(SUBSTITUTE_DELAY, running.as_mut()).await.ok(),
             early => early,
         };
         let mut answer = if let Some(answer) = in_time {
@@ -123,16 +123,16 @@ impl MirrorVisit<'_> {
             tokio::select! {
                 biased;
                 answer = running => answer,
-                Some(known) = self.substitute(&Shortfall::Outage) => {
-                    self.go_on_without_client();
+                Some(known) = self.find_substitute(&Shortfall::Outage) => {
+                    self.continue_in_background();
                     return Ok(known);
                 }
             }
         };
         for shortfall in self.shortfalls(&answer) {
-            if let Some(mut response) = self.substitute(&shortfall).await {
+            if let Some(mut response) = self.find_substitute(&shortfall).await {
                 if let (Shortfall::Answered(_), Ok(page)) = (&shortfall, &answer) {
-                    AnswerBasis::derive_from(page, &mut response);
+                    AnswerBasis::mark_derived_from(page, &mut response);
                 }
                 return Ok(response);
             }
@@ -140,7 +140,7 @@ impl MirrorVisit<'_> {
             if !matches!(&shortfall, Shortfall::Answered(fields) if self.lists_kept_files(fields).await)
                 && let Ok(response) = &mut answer
             {
-                AnswerBasis::forget(response);
+                AnswerBasis::prevent_reuse(response);
             }
         }
         answer
@@ -161,11 +161,11 @@ impl MirrorVisit<'_> {
             }
             () if status == StatusCode::NOT_ACCEPTABLE => Some(Shortfall::NotAcceptable),
             () if is_refusal(answer)
-                && (self.mirrored.credentials.is_some() || !has_failed(response)) =>
+                && (self.mirrored.credentials.is_some() || !indicates_outage(response)) =>
             {
                 Some(Shortfall::Refused)
             }
-            () if has_failed(response) => Some(Shortfall::Outage),
+            () if indicates_outage(response) => Some(Shortfall::Outage),
             () if response.result.reason == Some(Reason::OriginError)
                 || is_offline && status.is_client_error() =>
             {
@@ -184,7 +184,10 @@ impl MirrorVisit<'_> {
     }
 
     /// Tries the fallbacks in order, and returns the first response.
-    fn substitute<'b>(&'b self, shortfall: &'b Shortfall) -> BoxFuture<'b, Option<ProxyResponse>> {
+    fn find_substitute<'b>(
+        &'b self,
+        shortfall: &'b Shortfall,
+    ) -> BoxFuture<'b, Option<ProxyResponse>> {
         Box::pin(async move {
             match shortfall {
                 Shortfall::Withdrawn(_) if !self.is_kept().boxed().await => return None,
@@ -192,13 +195,13 @@ impl MirrorVisit<'_> {
                 _ => {}
             }
             for substitute in SUBSTITUTES {
-                let Some(trying) = self.attempt(substitute, shortfall) else { continue };
+                let Some(trying) = self.try_substitute(substitute, shortfall) else { continue };
                 let found = trying.await.filter(|response| match shortfall {
-                    Shortfall::Withdrawn(status) => self.outlasts_withdrawal(response, *status),
+                    Shortfall::Withdrawn(status) => self.may_serve_withdrawn(response, *status),
                     _ => true,
                 });
                 if let Some(mut found) = found {
-                    AnswerBasis::forget(&mut found);
+                    AnswerBasis::prevent_reuse(&mut found);
                     return Some(found);
                 }
             }
@@ -207,47 +210,54 @@ impl MirrorVisit<'_> {
     }
 
     /// Returns a future that tries the fallback `substitute`, or `None` if that fallback does not apply to the failure `shortfall`.
-    fn attempt<'b>(
+    fn try_substitute<'b>(
         &'b self,
         substitute: Substitute,
         shortfall: &'b Shortfall,
     ) -> Option<BoxFuture<'b, Option<ProxyResponse>>> {
         use Shortfall::{Answered, NotAcceptable, Outage, Refused, Stale, Withdrawn};
-        let mark = |found: Option<_>| found.map(|response| self.standing_in(response));
+        let mark = |found: Option<_>| found.map(|response| self.mark_as_substitute(response));
         Some(match (substitute, shortfall) {
-            (Substitute::Record, Outage | Withdrawn(_)) => self.recorded(None).map(mark).boxed(),
-            (Substitute::Record, Stale(status, last)) => {
-                self.recorded(Some(last).filter(|_| status.as_u16() < 400)).map(mark).boxed()
+            (Substitute::Record, Outage | Withdrawn(_)) => {
+                self.answer_from_records(None).map(mark).boxed()
             }
+            (Substitute::Record, Stale(status, last)) => self
+                .answer_from_records(Some(last).filter(|_| status.as_u16() < 400))
+                .map(mark)
+                .boxed(),
             (Substitute::Record, Answered(fields)) => self.with_kept_versions(fields).boxed(),
-            (Substitute::OtherRevision, Outage | Withdrawn(_)) => self.known().map(mark).boxed(),
-            (Substitute::OtherRevision, Stale(_, last)) => self.newer_than(last).map(mark).boxed(),
+            (Substitute::OtherRevision, Outage | Withdrawn(_)) => {
+                self.answer_from_known_files().map(mark).boxed()
+            }
+            (Substitute::OtherRevision, Stale(_, last)) => {
+                self.file_in_newer_commit(last).map(mark).boxed()
+            }
             (Substitute::OtherForm, Outage | Withdrawn(_)) => {
                 self.stored_elsewhere().map(mark).boxed()
             }
             (Substitute::OtherForm, NotAcceptable) => self.run_in_other_form().boxed(),
-            (Substitute::Public, Withdrawn(_)) => self.stored_for_everybody().boxed(),
-            (Substitute::Public, Refused) => self.answer_for_everybody().boxed(),
+            (Substitute::Public, Withdrawn(_)) => self.stored_for_anonymous().boxed(),
+            (Substitute::Public, Refused) => self.answer_anonymously().boxed(),
             (Substitute::Alternative, Outage) => self.refer_to_alternative().boxed(),
             (Substitute::Alias, Outage) => {
                 async { self.reader().redirect_of_alias(&self.hub_request()?).await }.boxed()
             }
             (Substitute::NoRepository, Outage) => {
-                async { self.reader().absence_of_entry(&self.hub_request()?).await }.boxed()
+                async { self.reader().not_found_if_entry(&self.hub_request()?).await }.boxed()
             }
             (Substitute::Absent, Outage) if self.client.is_offline() => {
-                async { self.absent(&OriginError::Offline.to_string()).await }.boxed()
+                async { self.not_found_if_absent(&OriginError::Offline.to_string()).await }.boxed()
             }
-            (Substitute::Absent, Outage) => self.unsigned().boxed(),
+            (Substitute::Absent, Outage) => self.not_found_if_unsigned().boxed(),
             _ => return None,
         })
     }
 
     /// Answers the request from the artifact records. `last` holds the headers of the service's last non-error response. Returns `None` if
     /// the records give no response, or the same response.
-    async fn recorded(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
+    async fn answer_from_records(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
-        let records = RecordReader::of(self.reader(), &located.place).await?;
+        let records = RecordReader::load(self.reader(), &located.place).await?;
         match (records.kind.shape(), located.resource.form) {
             (ArtifactShape::Model, _) if records.all().is_empty() => None,
             (ArtifactShape::Model, _) => self.recorded_model(last).boxed().await,
@@ -256,31 +266,34 @@ impl MirrorVisit<'_> {
                 self.recorded_page(&records).boxed().await
             }
             (ArtifactShape::Package, _) => {
-                records.moved_file(&located.place, self.selection(&MirrorStep::Whole)).boxed().await
+                records
+                    .serve_moved_file(&located.place, self.range_and_conditions(&MirrorStep::Whole))
+                    .boxed()
+                    .await
             }
         }
     }
 
-    async fn stored_for_everybody(&self) -> Option<ProxyResponse> {
+    async fn stored_for_anonymous(&self) -> Option<ProxyResponse> {
         let whole =
             self.first_steps().1.filter(|mirrored| matches!(mirrored.step, MirrorStep::Whole));
-        Some(self.last_good(None, whole.as_ref()).await?.1)
+        Some(self.find_last_good(None, whole.as_ref()).await?.1)
     }
 
-    async fn answer_for_everybody(&self) -> Option<ProxyResponse> {
+    async fn answer_anonymously(&self) -> Option<ProxyResponse> {
         self.mirrored.credentials.as_ref()?;
         let mirrored =
             MirrorRequest { credentials: None, listed: Arc::default(), ..self.mirrored.clone() };
         let everybody = MirrorVisit { mirrored, source: self.source.clone(), ..*self };
-        everybody.answer().await.ok().filter(is_for_everybody)
+        everybody.answer().await.ok().filter(is_valid_for_all_clients)
     }
 
     /// Returns a 404 for a package page or image signature that is certainly not cached. Use it for package pages only with `--offline`,
     /// because a 404 makes the client try its next index.
-    async fn absent(&self, why: &str) -> Option<ProxyResponse> {
+    async fn not_found_if_absent(&self, why: &str) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
         let preset = self.client.preset()?;
-        let records = RecordReader::of(self.reader(), &located.place).await?;
+        let records = RecordReader::load(self.reader(), &located.place).await?;
         let name = &records.name.repository;
         let bodies = &self.mirrors.bodies;
         let members = bodies.origins.members.as_ref();
@@ -289,7 +302,7 @@ impl MirrorVisit<'_> {
             records.may_read(&format!("{name}/manifests/{image}")).await
         } else {
             let page = records.kind.rules().page(name, &located.place.path)?;
-            let may_be_away = members.is_some_and(Peers::lacks_member)
+            let may_be_away = members.is_some_and(Peers::has_unreachable_member)
                 && records.all().iter().any(|record| page.lists(&record.artifact));
             matches!(located.resource.form, Form::Document(_)) && !may_be_away
         };
@@ -299,14 +312,14 @@ impl MirrorVisit<'_> {
         let is_sure = !bodies.store.is_stalled() && members.is_none_or(may_serve);
         let answer = preset.absence(&located.place.path, why);
         (is_probe && is_sure && !bodies.store.is_kept_anywhere(&located.target.key))
-            .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))
+            .then(|| local_response(self.client, preset, answer, Reason::OwnAnswer))
     }
 
     /// Returns a 404 for a signature tag that the image's record does not list. Only used in a cluster, where a kept image's record is
     /// replicated but the registry's cached 404 is not.
-    async fn unsigned(&self) -> Option<ProxyResponse> {
+    async fn not_found_if_unsigned(&self) -> Option<ProxyResponse> {
         self.mirrors.origins.members.as_ref()?;
-        let records = RecordReader::of(self.reader(), &self.mirrored.located.place).await?;
+        let records = RecordReader::load(self.reader(), &self.mirrored.located.place).await?;
         let tag = records.name.version.as_ref()?;
         let all = records.all();
         let manifest = format!("manifests/{}", subject_of_tag(tag)?);
@@ -315,7 +328,8 @@ impl MirrorVisit<'_> {
         if !is_recorded || all.iter().any(|record| record.tags.contains_key(tag)) {
             return None;
         }
-        self.absent("the registry fails, and the stored image has no such signature").await
+        self.not_found_if_absent("the registry fails, and the stored image has no such signature")
+            .await
     }
 
     /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction).
@@ -329,7 +343,7 @@ impl MirrorVisit<'_> {
 
     /// Whether the fallback `response` may be served although the service has withdrawn the content with `status`. Logs the withdrawal if
     /// content is served.
-    fn outlasts_withdrawal(&self, response: &ProxyResponse, status: StatusCode) -> bool {
+    fn may_serve_withdrawn(&self, response: &ProxyResponse, status: StatusCode) -> bool {
         if response.head.status().as_u16() >= 400 {
             return HubRequest::is_absent(response.head.status(), response.head.headers());
         }
@@ -356,7 +370,7 @@ impl MirrorVisit<'_> {
     }
 
     /// Continues the request in the background, so that responses from a consistently slow service still get cached.
-    fn go_on_without_client(&self) {
+    fn continue_in_background(&self) {
         let cache = self.mirrors.cache.clone();
         let request = self.request(self.first_steps().0, None);
         let getting = self.source.clone().get(cache, request);
@@ -368,7 +382,7 @@ impl MirrorVisit<'_> {
 ///
 /// An ordinary 404 may not, because it can hide a private package, and the client would then install a public package of the same name. A
 /// `no-store` response may not either, because it can be a login page.
-pub(super) fn is_for_everybody(response: &ProxyResponse) -> bool {
+pub(super) fn is_valid_for_all_clients(response: &ProxyResponse) -> bool {
     let status = response.head.status();
     let fields = response.head.headers();
     let is_about_content = matches!(status.as_u16(), ..400 | 412 | 416);
@@ -378,7 +392,7 @@ pub(super) fn is_for_everybody(response: &ProxyResponse) -> bool {
 
 fn is_refusal(answer: &Answer) -> bool {
     match answer {
-        Ok(response) => StatusClass::of(response.head.status()) == StatusClass::Denied,
+        Ok(response) => StatusClass::from_status(response.head.status()) == StatusClass::Denied,
         Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
             matches!(**error, OriginError::NotLinked(_) | OriginError::Forbidden(_))
         }

@@ -41,13 +41,13 @@ const TERMS_AHEAD: u64 = 2;
 /// How long file verification waits for a client to request more data. After this timeout, verification must restart from the first byte.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// If no new checksum arrives within this time, a member tries to take over verifying the file from another member.
-const READER_PATIENCE: Duration = Duration::from_secs(1);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of calls to one member while synchronizing a file's checksums. The checksums of the largest file need 33 messages.
-const MAX_CALLS: usize = 40;
+const MAX_SYNC_CALLS: usize = 40;
 /// How long a member retries looking up a download's checksums on other members, which may not respond right after a start.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between attempts to look up a download's checksums on other members.
-const SEARCH_PAUSE: Duration = Duration::from_millis(200);
+const SEARCH_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Verifies one version of a file for Xet downloads, and holds a checksum for each term (a byte range of the file). Once verified, the
 /// checksums serve all later downloads without rereading the file.
@@ -106,8 +106,8 @@ impl FileCheck {
     /// download that starts at the first byte.
     ///
     /// Returns `None` if the file has just failed verification, or if the ledger cannot be saved.
-    pub(super) async fn number(self: &Arc<Self>, starter: Option<TokenId>) -> Option<u64> {
-        self.exchange().await;
+    pub(super) async fn issue_ledger_id(self: &Arc<Self>, starter: Option<TokenId>) -> Option<u64> {
+        self.sync_with_members().await;
         let new = getrandom::u64().ok()?;
         let has_changed = self.state.send_if_modified(|CheckState { ledger, .. }| {
             let is_new_token = starter.is_some_and(|token| ledger.tokens.insert(token));
@@ -115,29 +115,32 @@ impl FileCheck {
             is_new_token || is_new_number
         });
         if has_changed {
-            self.exchange().await;
+            self.sync_with_members().await;
         }
         let number = self.state.borrow().ledger.numbers.first().copied()?;
         self.save(number, 0).await;
-        self.has(number).then_some(number)
+        self.has_ledger_id(number).then_some(number)
     }
 
     /// Whether `number` is a valid ID of the ledger (the file's list of range checksums). Downloads with any other ID must fail.
-    pub(super) fn has(&self, number: u64) -> bool {
+    pub(super) fn has_ledger_id(&self, number: u64) -> bool {
         self.state.borrow().ledger.numbers.contains(&number)
     }
 
     /// Checks whether `number` is a valid ID of the file's checksum list, asking the other members if necessary. Returns `None` if the
     /// result is unknown because a member does not respond.
-    pub(super) async fn find(self: &Arc<Self>, number: u64) -> Option<bool> {
+    pub(super) async fn find_ledger_id(self: &Arc<Self>, number: u64) -> Option<bool> {
         let began = Instant::now();
-        while !self.has(number) && !self.exchange().await && !self.has(number) {
+        while !self.has_ledger_id(number)
+            && !self.sync_with_members().await
+            && !self.has_ledger_id(number)
+        {
             if began.elapsed() >= SEARCH_TIMEOUT {
                 return None;
             }
-            sleep(SEARCH_PAUSE).await;
+            sleep(SEARCH_RETRY_DELAY).await;
         }
-        Some(self.has(number))
+        Some(self.has_ledger_id(number))
     }
 
     pub(super) fn round(&self) -> u64 {
@@ -149,7 +152,7 @@ impl FileCheck {
     pub(super) async fn round_for(self: &Arc<Self>, token: TokenId) -> Result<u64, MissingLedger> {
         let began = Instant::now();
         loop {
-            let is_complete = self.exchange().await;
+            let is_complete = self.sync_with_members().await;
             let mut round = None;
             self.state.send_modify(|CheckState { ledger, loss, .. }| {
                 loss.observe(ledger, now_ms());
@@ -165,7 +168,7 @@ impl FileCheck {
                     MissingLedger::Unreachable
                 });
             }
-            sleep(SEARCH_PAUSE).await;
+            sleep(SEARCH_RETRY_DELAY).await;
         }
     }
 
@@ -173,14 +176,14 @@ impl FileCheck {
     ///
     /// `whole` opens the whole file, and is awaited only if this member does the reading. `was_wrong` decides whether a read error was a
     /// digest mismatch.
-    pub(super) async fn want(
+    pub(super) async fn request_verification(
         self: &Arc<Self>,
         number: u64,
         term: u64,
         whole: BoxFuture<'static, Option<Delivery>>,
         was_wrong: impl FnOnce(&ProxyError) -> bool + Send + 'static,
     ) {
-        if self.state.borrow().ledger.known() >= self.layout.count() {
+        if self.state.borrow().ledger.checksum_count() >= self.layout.count() {
             return;
         }
         let mut new = None;
@@ -196,65 +199,66 @@ impl FileCheck {
             let task = ReadingTask { check: self.clone(), round };
             self.bodies.background.spawn(task.run(whole, was_wrong));
         }
-        self.exchange().await;
+        self.sync_with_members().await;
     }
 
     /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. The origin timeouts bound
     /// the wait. Returns `None` if verification has failed.
-    pub(super) async fn sum(self: &Arc<Self>, number: u64, term: u64) -> Option<u64> {
+    pub(super) async fn wait_for_checksum(self: &Arc<Self>, number: u64, term: u64) -> Option<u64> {
         let is_decided = |CheckState { ledger, task, .. }: &CheckState| {
-            term < ledger.known()
+            term < ledger.checksum_count()
                 || *task != Some(ledger.round)
                 || !ledger.numbers.contains(&number)
         };
-        let sum = self.state.subscribe().wait_for(is_decided).await.ok()?.ledger.sum(term);
+        let sum = self.state.subscribe().wait_for(is_decided).await.ok()?.ledger.checksum(term);
         if sum.is_some() {
             self.save(number, term + 1).await;
         }
-        self.exchange().await;
-        sum.filter(|_| self.has(number))
+        self.sync_with_members().await;
+        sum.filter(|_| self.has_ledger_id(number))
     }
 
     /// Makes verification read to the end of the file. Call it when a byte range does not match its checksum. The checksum itself may come
     /// from corrupt data, which only the final digest check can reveal. Without that check, every later download would fail too.
-    pub(super) fn doubt(&self) {
+    pub(super) fn verify_to_end(&self) {
         self.state.send_modify(|state| state.ledger.wanted = self.layout.count() - 1);
     }
 
     /// Merges the checksums that another member has sent, and returns this member's reply.
     pub(super) fn answer(self: &Arc<Self>, page: &LedgerPage) -> LedgerPage {
         self.state.send_modify(|state| state.ledger.merge(page));
-        self.follow_ledger();
-        self.state.borrow().ledger.page(Some(page))
+        self.on_ledger_change();
+        self.state.borrow().ledger.next_page(Some(page))
     }
 
     /// Synchronizes the file's checksums with all other members. Returns whether every member responded.
-    async fn exchange(self: &Arc<Self>) -> bool {
+    async fn sync_with_members(self: &Arc<Self>) -> bool {
         self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
-        let lacks_member = self.bodies.origins.members.as_ref().is_some_and(Peers::lacks_member);
+        let lacks_member =
+            self.bodies.origins.members.as_ref().is_some_and(Peers::has_unreachable_member);
         let others = self.other_members();
-        let calls: Vec<_> = others.iter().map(|id| self.exchange_with(*id)).collect();
+        let calls: Vec<_> = others.iter().map(|id| self.sync_with_member(*id)).collect();
         let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
         let is_complete = !lacks_member && answers.len() == others.len();
         if is_complete {
-            self.state.send_if_modified(|state| state.ledger.wake(&others, &answers));
+            self.state.send_if_modified(|state| state.ledger.reactivate_ids(&others, &answers));
         }
-        self.follow_ledger();
+        self.on_ledger_change();
         is_complete
     }
 
     /// Exchanges checksums with `member` until both sides agree. Returns the member's last message, or `None` if the exchange fails.
-    async fn exchange_with(&self, member: u64) -> Option<LedgerPage> {
+    async fn sync_with_member(&self, member: u64) -> Option<LedgerPage> {
         let members = self.bodies.origins.members.as_ref()?;
         let mut last = None;
-        for _ in 0..MAX_CALLS {
-            let sent = self.state.borrow().ledger.page(last.as_ref());
+        for _ in 0..MAX_SYNC_CALLS {
+            let sent = self.state.borrow().ledger.next_page(last.as_ref());
             let page = serde_json::to_value((&self.name, self.layout.file_bytes(), &sent)).ok()?;
-            let answer = members.ask(member, ProxyCall::XetLedger(page)).await?;
+            let answer = members.call_member(member, ProxyCall::XetLedger(page)).await?;
             let answer: LedgerPage = serde_json::from_value(answer)
                 .ok_or_log("a member's Xet checksums are malformed")?;
             self.state.send_modify(|state| state.ledger.merge(&answer));
-            if self.state.borrow().ledger.is_settled(&sent, &answer) {
+            if self.state.borrow().ledger.is_synced(&sent, &answer) {
                 return Some(answer);
             }
             last = Some(answer);
@@ -273,7 +277,7 @@ impl FileCheck {
         loop {
             let mut step = SaveStep::Done;
             self.state
-                .send_modify(|state| step = state.file.step(&mut state.ledger, number, terms));
+                .send_modify(|state| step = state.file.next_step(&mut state.ledger, number, terms));
             match step {
                 SaveStep::Done => return,
                 SaveStep::Write => self.write(),
@@ -283,7 +287,7 @@ impl FileCheck {
         }
     }
 
-    fn follow_ledger(self: &Arc<Self>) {
+    fn on_ledger_change(self: &Arc<Self>) {
         self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
         self.write_if_due();
     }
@@ -305,7 +309,7 @@ impl FileCheck {
         let members = self.other_members();
         let mut content = None;
         self.state.send_if_modified(|state| {
-            content = state.file.begin(&state.ledger, members);
+            content = state.file.begin_write(&state.ledger, members);
             content.is_some()
         });
         let Some(content) = content else { return };
@@ -323,7 +327,9 @@ impl FileCheck {
                 check.state.send_modify(|state| state.file.stop_waiting());
                 writing.await
             };
-            check.state.send_modify(|state| state.file.finish(content, outcome, Instant::now()));
+            check
+                .state
+                .send_modify(|state| state.file.finish_write(content, outcome, Instant::now()));
             check.write_if_due();
         });
     }
@@ -344,8 +350,8 @@ impl ReadingTask {
             && let Some(body) = whole.await
             && self.read(body).await.is_err_and(|error| was_wrong(&error))
         {
-            self.change(TermLedger::void);
-            self.check.exchange().await;
+            self.update_ledger(TermLedger::invalidate);
+            self.check.sync_with_members().await;
         }
     }
 
@@ -353,12 +359,15 @@ impl ReadingTask {
     /// read it.
     async fn wait_for_turn(&self) -> bool {
         let mut patience = Duration::ZERO;
-        while self.wait(IDLE_TIMEOUT, |ledger| ledger.known() <= ledger.wanted).await {
-            let known = self.check.state.borrow().ledger.known();
-            if !self.wait(patience, |ledger| ledger.known() > known).await && self.claim().await {
+        while self.wait_until(IDLE_TIMEOUT, |ledger| ledger.checksum_count() <= ledger.wanted).await
+        {
+            let known = self.check.state.borrow().ledger.checksum_count();
+            if !self.wait_until(patience, |ledger| ledger.checksum_count() > known).await
+                && self.claim().await
+            {
                 return true;
             }
-            patience = READER_PATIENCE;
+            patience = TAKEOVER_TIMEOUT;
         }
         false
     }
@@ -366,10 +375,10 @@ impl ReadingTask {
     /// Tries to become the one member that reads and verifies the file. Returns `true` on success.
     async fn claim(&self) -> bool {
         let claim = ReaderClaim::Candidate(getrandom::u64().unwrap_or_default());
-        self.change(|ledger| ledger.claim = claim);
-        self.check.exchange().await;
+        self.update_ledger(|ledger| ledger.claim = claim);
+        self.check.sync_with_members().await;
         let mut has_won = false;
-        self.change(|ledger| {
+        self.update_ledger(|ledger| {
             has_won = ledger.claim == claim && !self.is_over(ledger);
             ledger.claim = if has_won { ReaderClaim::Reading } else { ReaderClaim::None };
         });
@@ -381,7 +390,9 @@ impl ReadingTask {
         let mut unread = Bytes::new();
         for term in 0..layout.count() {
             if !self
-                .wait(IDLE_TIMEOUT, |ledger| term.saturating_sub(TERMS_AHEAD) <= ledger.wanted)
+                .wait_until(IDLE_TIMEOUT, |ledger| {
+                    term.saturating_sub(TERMS_AHEAD) <= ledger.wanted
+                })
                 .await
             {
                 return Ok(());
@@ -389,7 +400,7 @@ impl ReadingTask {
             let mut sum = new_checksum();
             let mut rest = layout.bytes(term);
             while !rest.is_empty() {
-                let bytes = take(&mut body, &mut unread, rest.end - rest.start).await?;
+                let bytes = read_up_to(&mut body, &mut unread, rest.end - rest.start).await?;
                 sum.update(&bytes);
                 rest.start += bytes.len() as u64;
             }
@@ -397,26 +408,26 @@ impl ReadingTask {
             if is_last && (!unread.is_empty() || body.next().await.transpose()?.is_some()) {
                 return Err(OriginError::WrongDigest.into());
             }
-            self.change(|ledger| ledger.note(term, sum.finalize()));
-            self.check.exchange().await;
+            self.update_ledger(|ledger| ledger.record_checksum(term, sum.finalize()));
+            self.check.sync_with_members().await;
         }
         Ok(())
     }
 
     /// Waits until `holds` returns true. Returns `false` if `limit` elapses first, or if this verification attempt has ended.
-    async fn wait(&self, limit: Duration, holds: impl Fn(&TermLedger) -> bool) -> bool {
+    async fn wait_until(&self, limit: Duration, holds: impl Fn(&TermLedger) -> bool) -> bool {
         let mut states = self.check.state.subscribe();
         let waiting = states.wait_for(|state| self.is_over(&state.ledger) || holds(&state.ledger));
         matches!(timeout(limit, waiting).await, Ok(Ok(state)) if !self.is_over(&state.ledger))
     }
 
     fn is_over(&self, ledger: &TermLedger) -> bool {
-        ledger.round != self.round || ledger.known() >= self.check.layout.count()
+        ledger.round != self.round || ledger.checksum_count() >= self.check.layout.count()
     }
 
     /// Applies `change` to the ledger (the file's list of range checksums). Does nothing if a newer verification attempt has replaced this
     /// task's attempt.
-    fn change(&self, change: impl FnOnce(&mut TermLedger)) {
+    fn update_ledger(&self, change: impl FnOnce(&mut TermLedger)) {
         self.check.state.send_modify(|state| {
             if state.ledger.round == self.round {
                 change(&mut state.ledger);
@@ -427,7 +438,7 @@ impl ReadingTask {
 
 impl Drop for ReadingTask {
     fn drop(&mut self) {
-        self.change(|state| state.claim = ReaderClaim::None);
+        self.update_ledger(|state| state.claim = ReaderClaim::None);
         self.check.state.send_modify(|state| {
             state.task.take_if(|round| *round == self.round);
         });
@@ -435,7 +446,7 @@ impl Drop for ReadingTask {
 }
 
 /// Reads up to `limit` bytes from `body`, and fails if the body has ended. `unread` buffers the rest of the last chunk between calls.
-pub(super) async fn take(
+pub(super) async fn read_up_to(
     body: &mut Delivery,
     unread: &mut Bytes,
     limit: u64,

@@ -10,20 +10,20 @@ use super::ticket::TicketLogin;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
-use crate::extent::part_of;
-use crate::mirror::keys::only;
-use crate::mirror::lists::bytes_of;
+use crate::extent::content_range_of;
+use crate::mirror::keys::select_headers;
+use crate::mirror::lists::read_to_vec;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::ranges::range_field;
-use crate::request::mirrored::COMPARED;
+use crate::request::mirrored::COMPARED_HEADER;
 use crate::request::{ClientInfo, ProxyRequest};
-use crate::upstream::{OriginError, advice_in};
+use crate::upstream::{OriginError, advisory_headers};
 
 /// Maximum number of file list pages to search for a Xet hash.
 const MAX_PAGES: usize = 1000;
 /// The headers of the hub's error response that are passed on to the client.
-const OF_REFUSAL: [&str; 3] = ["www-authenticate", "x-error-code", "x-error-message"];
+const FORWARDED_ERROR_HEADERS: [&str; 3] = ["www-authenticate", "x-error-code", "x-error-message"];
 
 /// Why a Xet request fails.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) enum XetRefusal {
 impl XetRefusal {
     pub(super) const UNKNOWN_FILE: Self =
         Self::Own(StatusCode::NOT_FOUND, "the token opens no file with this hash");
-    const UNREAD_LIST: Self =
+    const UNREADABLE_LIST: Self =
         Self::Own(StatusCode::BAD_GATEWAY, "a page of the hub's list is too long, or broke off");
 }
 
@@ -65,8 +65,8 @@ pub(super) struct FilePart {
 
 impl TicketHolder<'_> {
     /// Fetches the metadata of the file at `target`, relative to the mirror's route. Fails if the client may not read the file.
-    pub(super) async fn describe(&self, target: &str) -> Result<XetFile, XetRefusal> {
-        let response = self.ask(Method::HEAD, target, HeaderMap::new()).await?;
+    pub(super) async fn fetch_metadata(&self, target: &str) -> Result<XetFile, XetRefusal> {
+        let response = self.send_request(Method::HEAD, target, HeaderMap::new()).await?;
         let path = target.split('?').next().unwrap_or(target);
         XetFile::of(path, response.head.headers()).ok_or(XetRefusal::UNKNOWN_FILE)
     }
@@ -82,14 +82,15 @@ impl TicketHolder<'_> {
         let mut next = Some(repository.list_path(name));
         for _ in 0..if hash.is_some() { MAX_PAGES } else { 1 } {
             let Some(target) = next else { break };
-            let response = self.ask(Method::GET, &target, HeaderMap::new()).await?;
+            let response = self.send_request(Method::GET, &target, HeaderMap::new()).await?;
             next =
                 repository.next_page(name, response.head.headers()).filter(|next| *next != target);
-            let page = bytes_of(response, ListSearch::MAX_PAGE_BYTES).await;
-            let page = page.map_err(|_| XetRefusal::UNREAD_LIST)?;
+            let page = read_to_vec(response, ListSearch::MAX_PAGE_BYTES).await;
+            let page = page.map_err(|_| XetRefusal::UNREADABLE_LIST)?;
             if let Some((path, sha256)) = revision.find(&page, hash) {
                 // A branch may have moved since its list was stored.
-                let file = Some(self.describe(&path).await?).filter(|file| file.has_hash(&sha256));
+                let file =
+                    Some(self.fetch_metadata(&path).await?).filter(|file| file.has_hash(&sha256));
                 return file.ok_or(XetRefusal::UNKNOWN_FILE);
             }
             tokio::task::yield_now().await;
@@ -105,11 +106,12 @@ impl TicketHolder<'_> {
         tag: &str,
         range: Option<&Range<u64>>,
     ) -> Result<FilePart, XetRefusal> {
-        let mut fields = HeaderMap::from_iter([(COMPARED, HeaderValue::from_static("1"))]);
+        let mut fields = HeaderMap::from_iter([(COMPARED_HEADER, HeaderValue::from_static("1"))]);
         fields.extend(tag.try_into().ok().map(|tag| (IF_MATCH, tag)));
         fields.extend(range.map(|range| (RANGE, range_field(range))));
-        let ProxyResponse { head, body, result } = self.ask(Method::GET, target, fields).await?;
-        let part = part_of(head.status(), head.headers());
+        let ProxyResponse { head, body, result } =
+            self.send_request(Method::GET, target, fields).await?;
+        let part = content_range_of(head.status(), head.headers());
         // In an outage, the mirror may have only another version.
         let is_same = head.headers().get(ETAG).is_some_and(|value| value == tag);
         let body = body
@@ -120,7 +122,7 @@ impl TicketHolder<'_> {
     }
 
     /// Sends a request to the mirror with the credentials from the client's Xet token. Fails unless the status is 2xx.
-    async fn ask(
+    async fn send_request(
         &self,
         method: Method,
         target: &str,
@@ -134,7 +136,7 @@ impl TicketHolder<'_> {
             Some(value)
         };
         fields.extend(secret(&self.login.at_hub).map(|login| (AUTHORIZATION, login)));
-        fields.extend(only(&self.request.headers, &["via"]));
+        fields.extend(select_headers(&self.request.headers, &["via"]));
         let client = ClientInfo {
             token: secret(&self.login.at_node),
             is_member: false,
@@ -166,8 +168,8 @@ impl TicketHolder<'_> {
         match response.head.status() {
             status if status.is_success() => Ok(response),
             status => {
-                let mut fields = only(response.head.headers(), &OF_REFUSAL);
-                fields.extend(advice_in(response.head.headers()));
+                let mut fields = select_headers(response.head.headers(), &FORWARDED_ERROR_HEADERS);
+                fields.extend(advisory_headers(response.head.headers()));
                 Err(XetRefusal::OfHub(status, fields))
             }
         }

@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::tokens::CoveredTokens;
 
 /// Maximum number of checksums per [`LedgerPage`], so that its JSON fits into one call between members.
-const PAGE_SUMS: usize = 2048;
+const MAX_SUMS_PER_PAGE: usize = 2048;
 /// Maximum number of IDs for one ledger (the file's list of range checksums). A ledger has several IDs only if several members created it
 /// concurrently.
-const MAX_NUMBERS: usize = 64;
+const MAX_LEDGER_IDS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct TermLedger {
@@ -111,52 +111,52 @@ impl TermLedger {
 
     /// Reactivates each ledger ID restored from disk if all other `members` have restored it too. Does nothing if a member from before the
     /// restart is missing. `answers` holds each member's final synchronization message. Returns whether any ID was reactivated.
-    pub(super) fn wake(&mut self, members: &[u64], answers: &[LedgerPage]) -> bool {
+    pub(super) fn reactivate_ids(&mut self, members: &[u64], answers: &[LedgerPage]) -> bool {
         if !self.former_members.iter().all(|member| members.contains(member)) {
             return false;
         }
         let before = self.numbers.len();
         let is_common = |number: &u64| answers.iter().all(|page| page.dormant.contains(number));
         let common = self.dormant.iter().copied().filter(is_common);
-        self.numbers.extend(common.take(MAX_NUMBERS.saturating_sub(before)));
+        self.numbers.extend(common.take(MAX_LEDGER_IDS.saturating_sub(before)));
         self.numbers.len() > before
     }
 
     /// Accepts the download tokens restored from disk, once a ledger ID that was saved with them is active again.
-    pub(super) fn wake_tokens(&mut self) {
+    pub(super) fn reactivate_tokens(&mut self) {
         if !self.numbers.is_disjoint(&self.dormant) {
             self.tokens.merge(&std::mem::take(&mut self.dormant_tokens));
         }
     }
 
     /// The number of terms (byte ranges of the file) whose checksum is known.
-    pub(super) fn known(&self) -> u64 {
+    pub(super) fn checksum_count(&self) -> u64 {
         self.chain.len() as u64
     }
 
-    pub(super) fn sum(&self, term: u64) -> Option<u64> {
+    pub(super) fn checksum(&self, term: u64) -> Option<u64> {
         let (link, earlier) = self.chain.get(..=usize::try_from(term).ok()?)?.split_last()?;
-        Some(link ^ mixed(earlier))
+        Some(link ^ scramble_last(earlier))
     }
 
     /// Records the checksum of the next term (a byte range of the file). If `term` already has a different checksum, invalidates all
     /// current downloads.
-    pub(super) fn note(&mut self, term: u64, sum: u64) {
-        match self.sum(term) {
-            Some(earlier) if earlier != sum => self.void(),
+    pub(super) fn record_checksum(&mut self, term: u64, sum: u64) {
+        match self.checksum(term) {
+            Some(earlier) if earlier != sum => self.invalidate(),
             Some(_) => {}
-            None => self.chain.push(sum ^ mixed(&self.chain)),
+            None => self.chain.push(sum ^ scramble_last(&self.chain)),
         }
     }
 
     /// Discards all checksums and IDs, which fails all current downloads. Used when clients may have received wrong bytes.
-    pub(super) fn void(&mut self) {
+    pub(super) fn invalidate(&mut self) {
         *self = Self { round: self.round.saturating_add(1), ..Self::default() };
     }
 
     /// Builds the next synchronization message for a member whose last message was `last`. If `last` is `None`, assumes that the member
     /// lacks at most the newest checksum.
-    pub(super) fn page(&self, last: Option<&LedgerPage>) -> LedgerPage {
+    pub(super) fn next_page(&self, last: Option<&LedgerPage>) -> LedgerPage {
         let Self { round, wanted, claim, .. } = self;
         let known = self.chain.len();
         let common = match last {
@@ -166,7 +166,7 @@ impl TermLedger {
         };
         let from = common.saturating_sub(1);
         let numbers = self.numbers.clone();
-        let chain = self.chain.iter().skip(from).take(PAGE_SUMS).copied().collect();
+        let chain = self.chain.iter().skip(from).take(MAX_SUMS_PER_PAGE).copied().collect();
         LedgerPage {
             round: *round,
             numbers,
@@ -195,19 +195,20 @@ impl TermLedger {
             self.chain.get(page.from..).filter(|links| page.from == 0 || !links.is_empty());
         let Some(common) = common else { return };
         if common.iter().zip(&page.chain).any(|(local, other)| local != other) {
-            return self.void();
+            return self.invalidate();
         }
         let new = page.chain.iter().skip(common.len());
         self.chain.extend(new);
         if page.is_last() {
             self.tokens.merge(&page.tokens);
-            self.numbers = self.numbers.union(&page.numbers).take(MAX_NUMBERS).copied().collect();
+            self.numbers =
+                self.numbers.union(&page.numbers).take(MAX_LEDGER_IDS).copied().collect();
         }
     }
 
     /// Whether synchronization with another member is complete, so that each side has all of the other's checksums. Call it after merging
     /// `answer`, the reply to `sent`.
-    pub(super) fn is_settled(&self, sent: &LedgerPage, answer: &LedgerPage) -> bool {
+    pub(super) fn is_synced(&self, sent: &LedgerPage, answer: &LedgerPage) -> bool {
         answer.known >= sent.known
             && [sent, answer].iter().all(|page| page.round == self.round && page.is_last())
     }
@@ -220,7 +221,7 @@ impl LedgerPage {
 }
 
 /// Scrambles the last entry of a chain, for mixing with the next checksum. 0 for an empty chain.
-fn mixed(chain: &[u64]) -> u64 {
+fn scramble_last(chain: &[u64]) -> u64 {
     chain.last().map_or(0, |last| last.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29))
 }
 
@@ -231,7 +232,8 @@ mod tests {
     /// Only its first checksum depends on `first`.
     fn ledger(number: u64, first: u64, terms: u64) -> TermLedger {
         let mut ledger = TermLedger { numbers: [number].into(), ..TermLedger::default() };
-        (0..terms).for_each(|term| ledger.note(term, if term == 0 { first } else { !term }));
+        (0..terms)
+            .for_each(|term| ledger.record_checksum(term, if term == 0 { first } else { !term }));
         ledger
     }
 
@@ -239,12 +241,12 @@ mod tests {
     fn exchange(local: &mut TermLedger, other: &mut TermLedger) -> usize {
         let mut last = None;
         let calls = (1..9).find(|_| {
-            let sent = local.page(last.as_ref());
+            let sent = local.next_page(last.as_ref());
             assert!(serde_json::to_vec(&sent).expect("JSON").len() < 60_000);
             other.merge(&sent);
-            let answer = last.insert(other.page(Some(&sent)));
+            let answer = last.insert(other.next_page(Some(&sent)));
             local.merge(answer);
-            local.is_settled(&sent, answer)
+            local.is_synced(&sent, answer)
         });
         calls.expect("an end")
     }
@@ -286,8 +288,8 @@ mod tests {
     fn a_number_is_not_learned_without_all_its_checksums() {
         let mut local = TermLedger::default();
         let other = ledger(1, 7, 5000);
-        for last in [None, Some(local.page(None))] {
-            local.merge(&other.page(last.as_ref()));
+        for last in [None, Some(local.next_page(None))] {
+            local.merge(&other.next_page(last.as_ref()));
             assert!(local.numbers.is_empty());
         }
     }
@@ -296,8 +298,8 @@ mod tests {
     fn a_second_reading_confirms_only_the_same_bytes() {
         for (sum, expected) in [(!1, Some(7)), (1, None)] {
             let mut local = ledger(1, 7, 2);
-            local.note(1, sum);
-            assert_eq!(local.sum(0), expected);
+            local.record_checksum(1, sum);
+            assert_eq!(local.checksum(0), expected);
         }
     }
 
@@ -315,9 +317,9 @@ mod tests {
             let mut here = restored(7, 3);
             assert!(here.numbers.is_empty());
             exchange(&mut here, &mut other);
-            here.wake(&[member], &[other.page(None)]);
+            here.reactivate_ids(&[member], &[other.next_page(None)]);
             assert_eq!(here.numbers.contains(&1), wakes, "{member} {other:?}");
-            assert!(!wakes || here.known() == 9);
+            assert!(!wakes || here.checksum_count() == 9);
         }
     }
 

@@ -7,7 +7,7 @@ use super::tokens::CoveredTokens;
 
 /// Tokens issued within this time after a failed verification may not continue a download in mid-file. Otherwise a client that received
 /// wrong bytes could renew its token and complete a corrupt file.
-const RENEWAL_MS: u64 = 120_000;
+const RESUME_BAN_MS: u64 = 120_000;
 /// The number of slots in [`SeenFiles`], of one byte each.
 const FILE_SLOTS: usize = 1 << 18;
 
@@ -33,10 +33,10 @@ impl LedgerLoss {
     /// because their checksums were discarded. Call this after every change to `ledger`.
     pub(super) fn observe(&mut self, ledger: &mut TermLedger, now_ms: u64) {
         if self.round != ledger.round {
-            *self = Self::new(now_ms + RENEWAL_MS, ledger);
+            *self = Self::new(now_ms + RESUME_BAN_MS, ledger);
         }
         ledger.tokens.merge(&CoveredTokens::after(self.lost_ms));
-        ledger.wake_tokens();
+        ledger.reactivate_tokens();
     }
 }
 
@@ -47,7 +47,7 @@ impl SeenFiles {
 
     /// Records that a new checksum list was created for the file with this hash. Returns the latest time at which an earlier list may have
     /// been lost: now if the file was seen before, and otherwise the node's start.
-    pub(super) fn note(&mut self, hash: u64, now_ms: u64) -> u64 {
+    pub(super) fn record_new_ledger(&mut self, hash: u64, now_ms: u64) -> u64 {
         let slot = usize::try_from(hash % FILE_SLOTS as u64).unwrap_or_default();
         if std::mem::replace(&mut self.slots[slot], true) { now_ms } else { self.started_ms }
     }
@@ -68,11 +68,11 @@ mod tests {
         let mut loss = LedgerLoss::new(10, &ledger);
         loss.observe(&mut ledger, 20);
         assert!(!ledger.tokens.contains(token(9)) && ledger.tokens.contains(token(11)));
-        ledger.void();
+        ledger.invalidate();
         loss.observe(&mut ledger, 30);
         ledger.tokens.insert(token(11));
-        loss.observe(&mut ledger, 9 * RENEWAL_MS);
-        let covered = [11, 12, 31, 31 + RENEWAL_MS].map(|ms| ledger.tokens.contains(token(ms)));
+        loss.observe(&mut ledger, 9 * RESUME_BAN_MS);
+        let covered = [11, 12, 31, 31 + RESUME_BAN_MS].map(|ms| ledger.tokens.contains(token(ms)));
         assert_eq!(covered, [true, false, false, true]);
     }
 
@@ -86,7 +86,7 @@ mod tests {
             ledger.numbers.insert(number);
             LedgerLoss::new(10, &ledger).observe(&mut ledger, 20);
             let mut other = TermLedger::default();
-            other.merge(&ledger.page(None));
+            other.merge(&ledger.next_page(None));
             assert_eq!(other.tokens.contains(token(5)), number == 1);
         }
     }
@@ -94,6 +94,6 @@ mod tests {
     #[test]
     fn a_second_ledger_of_a_file_follows_a_loss() {
         let mut seen = SeenFiles::new(10);
-        assert_eq!([1, 2, 1].map(|hash| seen.note(hash, 20)), [10, 10, 20]);
+        assert_eq!([1, 2, 1].map(|hash| seen.record_new_ledger(hash, 20)), [10, 10, 20]);
     }
 }

@@ -13,7 +13,7 @@ use crate::store::ledger_files::WriteOutcome;
 /// How often a checksum file that is in use is rewritten, so that the cleanup of old files does not remove it.
 const REWRITE_AFTER: Duration = Duration::from_mins(10);
 /// The delay before retrying a failed write of the checksum file.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct SaveState {
@@ -52,7 +52,12 @@ impl SaveState {
 
     /// Returns the next action needed to save at least `terms` checksums under the ledger ID `number`. If the checksum file can be neither
     /// written nor removed, resets `ledger`, which fails its downloads.
-    pub(super) fn step(&mut self, ledger: &mut TermLedger, number: u64, terms: u64) -> SaveStep {
+    pub(super) fn next_step(
+        &mut self,
+        ledger: &mut TermLedger,
+        number: u64,
+        terms: u64,
+    ) -> SaveStep {
         if !ledger.numbers.contains(&number) || self.saved.covers(number, terms) {
             return SaveStep::Done;
         }
@@ -61,7 +66,7 @@ impl SaveState {
             WriterState::Writing => SaveStep::Wait,
             WriterState::Off => SaveStep::Done,
             WriterState::Stuck => {
-                ledger.void();
+                ledger.invalidate();
                 self.writer = WriterState::Off;
                 SaveStep::Done
             }
@@ -72,7 +77,7 @@ impl SaveState {
     /// reachable members.
     pub(super) fn is_due(&self, ledger: &TermLedger, members: &[u64], now: Instant) -> bool {
         if let Some(failed) = self.failed {
-            return now.duration_since(failed) >= RETRY_AFTER;
+            return now.duration_since(failed) >= RETRY_DELAY;
         }
         // Numbers that wait for the other members have to stay in the file.
         if ledger.numbers.is_empty() {
@@ -85,7 +90,11 @@ impl SaveState {
     }
 
     /// Starts a write of the checksum file, and returns the content to write. Returns `None` if a write is running or saving is disabled.
-    pub(super) fn begin(&mut self, ledger: &TermLedger, members: Vec<u64>) -> Option<SavedLedger> {
+    pub(super) fn begin_write(
+        &mut self,
+        ledger: &TermLedger,
+        members: Vec<u64>,
+    ) -> Option<SavedLedger> {
         let mut content = ledger.to_saved(members);
         if self.writer == WriterState::Idle {
             self.writer = WriterState::Writing;
@@ -105,7 +114,12 @@ impl SaveState {
     }
 
     /// Records the outcome of writing `content` to the checksum file.
-    pub(super) fn finish(&mut self, content: SavedLedger, outcome: WriteOutcome, now: Instant) {
+    pub(super) fn finish_write(
+        &mut self,
+        content: SavedLedger,
+        outcome: WriteOutcome,
+        now: Instant,
+    ) {
         self.failed = Some(now);
         match outcome {
             WriteOutcome::Written => {
@@ -126,9 +140,9 @@ mod tests {
         let mut ledger = TermLedger::default();
         let mut state = SaveState::default();
         ledger.numbers.insert(1);
-        ledger.note(0, 7);
-        state.finish(ledger.to_saved(vec![2]), WriteOutcome::Written, now);
-        ledger.note(1, 8);
+        ledger.record_checksum(0, 7);
+        state.finish_write(ledger.to_saved(vec![2]), WriteOutcome::Written, now);
+        ledger.record_checksum(1, 8);
         (ledger, state)
     }
 
@@ -136,16 +150,16 @@ mod tests {
     fn a_term_does_not_end_while_a_file_may_have_its_number_without_it() {
         for outcome in [WriteOutcome::Written, WriteOutcome::Absent, WriteOutcome::Unknown] {
             let (mut ledger, mut state) = half_saved(Instant::now());
-            assert_eq!(state.step(&mut ledger, 1, 2), SaveStep::Write);
+            assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Write);
             state.writer = WriterState::Writing;
-            assert_eq!(state.step(&mut ledger, 1, 1), SaveStep::Done);
-            assert_eq!(state.step(&mut ledger, 1, 2), SaveStep::Wait);
-            state.finish(ledger.to_saved(vec![2]), outcome, Instant::now());
-            assert_eq!(state.step(&mut ledger, 1, 2), SaveStep::Done);
+            assert_eq!(state.next_step(&mut ledger, 1, 1), SaveStep::Done);
+            assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Wait);
+            state.finish_write(ledger.to_saved(vec![2]), outcome, Instant::now());
+            assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Done);
             assert_eq!(ledger.numbers.is_empty(), outcome == WriteOutcome::Unknown);
 
             ledger.numbers.insert(5);
-            state.step(&mut ledger, 5, 0);
+            state.next_step(&mut ledger, 5, 0);
             assert!(ledger.numbers.contains(&5), "the next download goes on");
         }
     }
@@ -155,20 +169,22 @@ mod tests {
         for failure in [WriteOutcome::Absent, WriteOutcome::Unknown] {
             let mut now = Instant::now();
             let (mut ledger, mut state) = half_saved(now);
-            let content = state.begin(&ledger, vec![2]).unwrap();
-            state.finish(content, failure, now);
-            state.step(&mut ledger, 1, 2);
+            let content = state.begin_write(&ledger, vec![2]).unwrap();
+            state.finish_write(content, failure, now);
+            state.next_step(&mut ledger, 1, 2);
             ledger.numbers.insert(5);
             for outcome in [failure, WriteOutcome::Written] {
                 assert!(!state.is_due(&ledger, &[2], now));
-                now += RETRY_AFTER;
+                now += RETRY_DELAY;
                 assert!(state.is_due(&ledger, &[2], now));
-                let content = state.begin(&ledger, vec![2]).unwrap();
-                assert!(content.numbers.is_empty() && state.begin(&ledger, vec![2]).is_none());
-                assert_eq!(state.step(&mut ledger, 5, 0), SaveStep::Done);
-                state.finish(content, outcome, now);
+                let content = state.begin_write(&ledger, vec![2]).unwrap();
+                assert!(
+                    content.numbers.is_empty() && state.begin_write(&ledger, vec![2]).is_none()
+                );
+                assert_eq!(state.next_step(&mut ledger, 5, 0), SaveStep::Done);
+                state.finish_write(content, outcome, now);
             }
-            assert_eq!(state.step(&mut ledger, 5, 0), SaveStep::Write);
+            assert_eq!(state.next_step(&mut ledger, 5, 0), SaveStep::Write);
         }
     }
 
@@ -180,7 +196,7 @@ mod tests {
         assert!(!state.is_due(&TermLedger::restore(&state.saved), &[], now));
         assert!(state.is_due(&ledger, &[], now));
         assert!(state.is_due(&ledger, &[2], now + REWRITE_AFTER));
-        ledger.void();
+        ledger.invalidate();
         assert!(state.is_due(&ledger, &[2], now));
     }
 }

@@ -16,7 +16,7 @@ use straightway_mirrors::{TermLayout, XET_FOLDER, XetRequest, XetRevision};
 use super::check::{FileCheck, MissingLedger};
 use super::holder::{TicketHolder, XetRefusal};
 use super::loss::SeenFiles;
-use super::term::framed;
+use super::term::stream_term;
 use super::ticket::{TicketKey, TicketLogin, TicketScope, XetTicket};
 use crate::body::delivery::stream::Delivery;
 use crate::bounded_table::BoundedTable;
@@ -29,7 +29,7 @@ use crate::mirror::service::MirrorService;
 use crate::ranges::content_range;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::set;
+use crate::request::mirrored::set_header;
 use crate::route::Route;
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::OriginError;
@@ -89,7 +89,8 @@ impl XetService {
     /// checked later, when the request is answered.
     pub(crate) fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
         let asked = xet_request(route, &request.method, &request.uri)?;
-        let XetTicket { target, login, .. } = self.ticket(route, &asked, &request.headers)?;
+        let XetTicket { target, login, .. } =
+            self.decrypt_ticket(route, &asked, &request.headers)?;
         let token = login.at_node.and_then(|token| Some((AUTHORIZATION, token.try_into().ok()?)));
         Some((
             format!("{}{target}", route.settings.path).parse().ok()?,
@@ -102,7 +103,8 @@ impl XetService {
     pub(crate) fn answer_member(&self, sent: serde_json::Value) -> Option<serde_json::Value> {
         let (name, len, page) =
             serde_json::from_value(sent).ok_or_log("a member's Xet checksums are malformed")?;
-        serde_json::to_value(self.check(name, TermLayout::of(len)?).answer(&page)).ok()
+        serde_json::to_value(self.get_or_create_check(name, TermLayout::of(len)?).answer(&page))
+            .ok()
     }
 
     pub(crate) fn answer<'a>(
@@ -111,7 +113,7 @@ impl XetService {
         asked: XetRequest<'a>,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
-            let ticket = self.ticket(&request.route, &asked, &request.headers);
+            let ticket = self.decrypt_ticket(&request.route, &asked, &request.headers);
             let answer = match asked {
                 XetRequest::FileToken(target) => self.file_token(request, &target).await,
                 XetRequest::RevisionToken(revision) => {
@@ -133,8 +135,8 @@ impl XetService {
                     (status, fields, "the hub refuses the file")
                 }
             };
-            let body = Delivery::of(json!({ "error": why }).to_string().into());
-            let mut response = document(request, body);
+            let body = Delivery::from_bytes(json!({ "error": why }).to_string().into());
+            let mut response = json_response(request, body);
             *response.head.status_mut() = status;
             response.head.headers_mut().extend(fields);
             Ok(response)
@@ -143,8 +145,8 @@ impl XetService {
 
     async fn file_token(&self, request: &ProxyRequest, target: &str) -> Answer {
         let holder = self.holder(request, login_of(request));
-        let file = holder.describe(target).await?;
-        self.token(request, &XetTicket::new(file.target, TicketScope::File, holder.login))
+        let file = holder.fetch_metadata(target).await?;
+        self.issue_token(request, &XetTicket::new(file.target, TicketScope::File, holder.login))
     }
 
     /// Issues a Xet token for a revision, unless the hub refuses the client's credentials. Access is checked again for each file, but
@@ -159,23 +161,26 @@ impl XetService {
             _ => {
                 let path = request.uri.path().strip_prefix(&request.route.settings.path);
                 let target = path.unwrap_or_default().to_owned();
-                self.token(request, &XetTicket::new(target, TicketScope::Revision, holder.login))
+                self.issue_token(
+                    request,
+                    &XetTicket::new(target, TicketScope::Revision, holder.login),
+                )
             }
         }
     }
 
-    fn token(&self, request: &ProxyRequest, ticket: &XetTicket) -> Answer {
+    fn issue_token(&self, request: &ProxyRequest, ticket: &XetTicket) -> Answer {
         let token = self.seal(&request.route, ticket)?;
         let expires = ticket.expires;
         let url = format!("{}{XET_FOLDER}", mirror_url(request));
         let text = json!({ "casUrl": url, "accessToken": token, "exp": expires }).to_string();
-        let mut response = document(request, Delivery::of(text.into()));
+        let mut response = json_response(request, Delivery::from_bytes(text.into()));
         for (name, value) in [
             ("x-xet-cas-url", url),
             ("x-xet-access-token", token),
             ("x-xet-token-expiration", expires.to_string()),
         ] {
-            set(response.head.headers_mut(), HeaderName::from_static(name), value);
+            set_header(response.head.headers_mut(), HeaderName::from_static(name), value);
         }
         Ok(response)
     }
@@ -190,14 +195,14 @@ impl XetService {
             ticket.filter(|ticket| !ticket.has_expired()).ok_or(UNKNOWN_TOKEN)?;
         let holder = self.holder(request, login);
         let file = match (scope, XetRevision::of(&target)) {
-            (TicketScope::File, _) => Some(holder.describe(&target).await?)
+            (TicketScope::File, _) => Some(holder.fetch_metadata(&target).await?)
                 .filter(|file| file.has_hash(hash))
                 .ok_or(XetRefusal::UNKNOWN_FILE)?,
             (TicketScope::Revision, Some(revision)) => holder.find(&revision, Some(hash)).await?,
             _ => return Err(UNKNOWN_TOKEN),
         };
         let len = file.layout.file_bytes();
-        let bytes = match wanted(request, len) {
+        let bytes = match evaluate_range(request, len) {
             Decision::Single(bytes) => bytes,
             Decision::Whole | Decision::Multi(_) => 0..len,
             Decision::Unsatisfiable => {
@@ -205,16 +210,16 @@ impl XetService {
                 return Err(XetRefusal::Own(StatusCode::RANGE_NOT_SATISFIABLE, why));
             }
         };
-        let check = self.check(file_name(&request.route, &file.tag), file.layout);
+        let check = self.get_or_create_check(file_id(&request.route, &file.tag), file.layout);
         let number = match id.filter(|_| bytes.start > 0) {
             Some(id) => {
                 let round = check.round_for(id).await.map_err(|gap| match gap {
                     MissingLedger::Lost => UNVERIFIED,
                     MissingLedger::Unreachable => UNKNOWN_DOWNLOAD,
                 })?;
-                check.number(None).await.filter(|_| check.round() == round)
+                check.issue_ledger_id(None).await.filter(|_| check.round() == round)
             }
-            None => check.number(id).await,
+            None => check.issue_ledger_id(id).await,
         };
         let check = number.ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
@@ -222,7 +227,7 @@ impl XetService {
         let base = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
         let url = move |term| format!("{base}{}", XetRequest::term_target(term, &token));
         let pieces = file.layout.reconstruction(&bytes, check, url).map(Bytes::from).map(Ok);
-        Ok(document(request, Delivery::of_stream(stream::iter(pieces), None)))
+        Ok(json_response(request, Delivery::from_stream(stream::iter(pieces), None)))
     }
 
     async fn send_term(
@@ -237,9 +242,9 @@ impl XetService {
         };
         let layout =
             TermLayout::of(*len).filter(|layout| term < layout.count()).ok_or(UNKNOWN_URL)?;
-        let check = self.check(file_name(&request.route, tag), layout);
+        let check = self.get_or_create_check(file_id(&request.route, tag), layout);
         // Before the expiry, because new URLs would let the client finish with another ledger.
-        if !check.find(*number).await.ok_or(UNKNOWN_DOWNLOAD)? {
+        if !check.find_ledger_id(*number).await.ok_or(UNKNOWN_DOWNLOAD)? {
             return Err(UNVERIFIED);
         }
         if ticket.has_expired() {
@@ -259,23 +264,25 @@ impl XetService {
                 holder.read(&target, &tag, None).await.ok().map(|part| part.body)
             }
         };
-        check.want(*number, term, Box::pin(whole), self.blame(tag)).await;
-        if term + 1 == layout.count() && check.sum(*number, term).await.is_none() {
-            return Err(if check.has(*number) { INTERRUPTED } else { UNVERIFIED });
+        check
+            .request_verification(*number, term, Box::pin(whole), self.mismatch_detector(tag))
+            .await;
+        if term + 1 == layout.count() && check.wait_for_checksum(*number, term).await.is_none() {
+            return Err(if check.has_ledger_id(*number) { INTERRUPTED } else { UNVERIFIED });
         }
         let result = part.result;
         let len = layout.framed_bytes(term);
-        let body = framed(part, layout, term, check, *number);
+        let body = stream_term(part, layout, term, check, *number);
         let mut response = respond(request, "application/octet-stream", body, result);
         // Clients ask for all of a term, so other ranges are ignored.
-        if wanted(request, len) == Decision::Single(0..len) {
+        if evaluate_range(request, len) == Decision::Single(0..len) {
             *response.head.status_mut() = StatusCode::PARTIAL_CONTENT;
             response.head.headers_mut().insert(CONTENT_RANGE, content_range(&(0..len), len));
         }
         Ok(response)
     }
 
-    fn check(&self, name: String, layout: TermLayout) -> Arc<FileCheck> {
+    fn get_or_create_check(&self, name: String, layout: TermLayout) -> Arc<FileCheck> {
         let key = (name, layout.file_bytes());
         let checks = self.checks.lock();
         if let Some((check, _)) = checks.get(&key) {
@@ -285,7 +292,7 @@ impl XetService {
             key.0.clone(),
             layout,
             self.mirrors.bodies.clone(),
-            self.seen.lock().note(checks.hash_of(&key), now_ms()),
+            self.seen.lock().record_new_ledger(checks.hash_of(&key), now_ms()),
         ));
         checks.insert(&key, check.clone());
         check
@@ -294,7 +301,7 @@ impl XetService {
     /// Returns a predicate that tells whether a read error was caused by a digest mismatch in the file whose `ETag` is `tag`. A reader that
     /// joined another request's download gets an error without the cause, so the predicate also checks the node's record of recent
     /// mismatches.
-    fn blame(&self, tag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
+    fn mismatch_detector(&self, tag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
         let bodies = self.mirrors.bodies.clone();
         let digest = format!("sha256:{}", tag.trim_matches('"'));
         move |error| {
@@ -308,7 +315,7 @@ impl XetService {
     }
 
     /// Decrypts the Xet token from the request's `Authorization` header or URL. Returns `None` if it is missing or invalid.
-    fn ticket(
+    fn decrypt_ticket(
         &self,
         route: &Route,
         asked: &XetRequest<'_>,
@@ -337,7 +344,7 @@ impl XetService {
 }
 
 /// Returns a cluster-wide ID for the file version whose `ETag` is `tag`. The ID is a hash, because an origin's `ETag` can have any length.
-fn file_name(route: &Route, tag: &str) -> String {
+fn file_id(route: &Route, tag: &str) -> String {
     hash([0; 16], &[route_name(route).as_bytes(), tag.as_bytes()])
 }
 
@@ -359,11 +366,11 @@ fn login_of(request: &ProxyRequest) -> TicketLogin {
 }
 
 /// Evaluates the request's `Range` header against a body of `len` bytes.
-fn wanted(request: &ProxyRequest, len: u64) -> Decision {
+fn evaluate_range(request: &ProxyRequest, len: u64) -> Decision {
     request.headers.get(RANGE).map_or(Decision::Whole, |range| decide(range.as_bytes(), len))
 }
 
-fn document(request: &ProxyRequest, body: Delivery) -> ProxyResponse {
+fn json_response(request: &ProxyRequest, body: Delivery) -> ProxyResponse {
     let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
     respond(request, "application/json", body, result)
 }

@@ -7,7 +7,7 @@ use crc_fast::Digest;
 use futures_util::stream;
 use straightway_mirrors::{TermLayout, XET_CHUNK_BYTES, chunk_header};
 
-use super::check::{FileCheck, take};
+use super::check::{FileCheck, read_up_to};
 use super::holder::FilePart;
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
@@ -29,7 +29,7 @@ struct TermReader {
 
 /// Streams one term (a byte range of the file) in Xet's chunk format. If the bytes do not match the checksum from `check`, the stream fails
 /// instead of sending its last bytes.
-pub(super) fn framed(
+pub(super) fn stream_term(
     part: FilePart,
     layout: TermLayout,
     term: u64,
@@ -51,7 +51,7 @@ pub(super) fn framed(
     let pieces = stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     });
-    Delivery::of_stream(pieces, Some(layout.framed_bytes(term)))
+    Delivery::from_stream(pieces, Some(layout.framed_bytes(term)))
 }
 
 impl TermReader {
@@ -62,20 +62,21 @@ impl TermReader {
         }
         // The storage may have ignored the range.
         while part.start < rest.start {
-            part.start += take(&mut part.body, unread, rest.start - part.start).await?.len() as u64;
+            part.start +=
+                read_up_to(&mut part.body, unread, rest.start - part.start).await?.len() as u64;
         }
         if rest.start == self.chunk_end {
             self.chunk_end = rest.end.min(rest.start + XET_CHUNK_BYTES);
             return Ok(Some(chunk_header(self.chunk_end - rest.start).to_vec().into()));
         }
-        let bytes = take(&mut part.body, unread, self.chunk_end - rest.start).await?;
+        let bytes = read_up_to(&mut part.body, unread, self.chunk_end - rest.start).await?;
         self.sum.update(&bytes);
         rest.start += bytes.len() as u64;
         part.start = rest.start;
         if rest.is_empty() {
-            let expected = self.check.sum(self.number, self.term).await;
+            let expected = self.check.wait_for_checksum(self.number, self.term).await;
             if expected.ok_or(OriginError::WrongDigest)? != self.sum.finalize() {
-                self.check.doubt();
+                self.check.verify_to_end();
                 return Err(OriginError::WrongDigest.into());
             }
         }

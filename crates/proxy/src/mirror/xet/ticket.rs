@@ -13,7 +13,7 @@ use crate::clock::now_ms;
 /// How long a Xet token or download URL is valid. This matches the lifetime of the hub's own tokens. Clients renew both on expiry.
 const LIFETIME_SECONDS: u64 = 3600;
 /// Maximum length of an encrypted ticket. It is limited because every download URL in a reconstruction response contains a copy.
-const MAX_BYTES: usize = 8 * 1024;
+const MAX_TICKET_BYTES: usize = 8 * 1024;
 
 /// The content of a Xet token or URL: what its client may read, and with which login.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ impl TicketKey {
         UnboundKey::new(&CHACHA20_POLY1305, &key.finalize()).ok().map(LessSafeKey::new).map(Self)
     }
 
-    /// Encrypts a ticket into URL-safe text. Returns `None` if encryption fails or the text would exceed `MAX_BYTES`.
+    /// Encrypts a ticket into URL-safe text. Returns `None` if encryption fails or the text would exceed `MAX_TICKET_BYTES`.
     pub(super) fn seal(&self, ticket: &XetTicket) -> Option<String> {
         let mut nonce = [0; NONCE_LEN];
         let mut bytes = serde_json::to_vec(ticket).ok()?;
@@ -80,12 +80,12 @@ impl TicketKey {
         let unique = Nonce::assume_unique_for_key(nonce);
         self.0.seal_in_place_append_tag(unique, Aad::empty(), &mut bytes).ok()?;
         bytes.extend(nonce);
-        Some(BASE64URL_NOPAD.encode(&bytes)).filter(|text| text.len() <= MAX_BYTES)
+        Some(BASE64URL_NOPAD.encode(&bytes)).filter(|text| text.len() <= MAX_TICKET_BYTES)
     }
 
     /// Decrypts a ticket. Returns `None` if `text` is malformed or was not encrypted with this key.
     pub(super) fn open(&self, text: &str) -> Option<XetTicket> {
-        let text = Some(text).filter(|text| text.len() <= MAX_BYTES)?;
+        let text = Some(text).filter(|text| text.len() <= MAX_TICKET_BYTES)?;
         let mut bytes = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;
         let (sealed, nonce) = bytes.split_last_chunk_mut::<NONCE_LEN>()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of individually tracked tokens, so that the set fits into one call between members. Beyond this, the oldest token is
 /// dropped and its download fails.
-const MAX_EARLIER: usize = 512;
+const MAX_TRACKED_TOKENS: usize = 512;
 const RANDOM_BITS: u32 = 22;
 
 /// A token's time of issue in milliseconds since the Unix epoch, followed by random bits.
@@ -42,7 +42,7 @@ impl CoveredTokens {
     /// Adds a token, and returns whether it is new.
     pub(super) fn insert(&mut self, token: TokenId) -> bool {
         let is_new = !self.contains(token) && self.earlier.insert(token);
-        if self.earlier.len() > MAX_EARLIER {
+        if self.earlier.len() > MAX_TRACKED_TOKENS {
             self.earlier.pop_first();
         }
         is_new

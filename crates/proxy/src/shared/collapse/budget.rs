@@ -7,15 +7,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// The memory budget for all responses that are being stored: 384 MiB, expressed in units of [`UNIT_BYTES`].
-const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
+const TOTAL_UNITS: usize = 128 * MAX_UNITS_PER_RESPONSE as usize;
 /// The unit in which memory is reserved. One semaphore permit stands for this many bytes.
 pub(crate) const UNIT_BYTES: u64 = 64 * 1024;
 /// Maximum number of memory units per response. Covers the last MiB received plus the bytes being written to disk.
-const MOST_UNITS: u32 = 48;
+const MAX_UNITS_PER_RESPONSE: u32 = 48;
 
 /// The memory budget for prefetched slices: 64 MiB, expressed in units of [`UNIT_BYTES`]. It is separate from the main budget, so that
 /// stalled clients cannot prevent other responses from being stored.
-const AHEAD_UNITS: usize = 1024;
+const PREFETCH_UNITS: usize = 1024;
 
 /// Maximum bytes queued for the disk before new large responses must wait. Clients do not wait for disk writes, so without this
 /// backpressure the queue would keep allocating memory instead of reusing buffers.
@@ -25,11 +25,11 @@ const MAX_BACKLOG_BYTES: u64 = 8 << 20;
 const MAX_BACKLOG_BODIES: u64 = 512;
 
 /// Timeout for reserving memory for a response. If the disk is the bottleneck, pending writes free some memory within this time.
-const MAX_WAIT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(5);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// After a memory reservation times out, further reservations do not wait for this long. A timeout means that downloads from slow origins
 /// hold the memory, so it will not be freed soon.
-const PAUSE: Duration = Duration::from_secs(10);
+const FAIL_FAST_PERIOD: Duration = Duration::from_secs(10);
 /// How long shutdown waits for responses that are not yet queued for the disk, and whose last bytes may still be arriving.
 const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
 
@@ -88,7 +88,7 @@ impl Level {
         self.amount.load(Ordering::SeqCst) > self.limit
     }
 
-    async fn fallen(&self) {
+    async fn wait_if_high(&self) {
         let fallen = self.fallen.notified();
         if self.is_high() {
             fallen.await;
@@ -99,11 +99,11 @@ impl Level {
 impl Default for MemoryBudget {
     fn default() -> Self {
         Self {
-            units: Arc::new(Semaphore::new(ALL_UNITS)),
-            ahead_units: Arc::new(Semaphore::new(AHEAD_UNITS)),
+            units: Arc::new(Semaphore::new(TOTAL_UNITS)),
+            ahead_units: Arc::new(Semaphore::new(PREFETCH_UNITS)),
             backlog_bytes: Level::new(MAX_BACKLOG_BYTES),
             backlog_bodies: Level::new(MAX_BACKLOG_BODIES),
-            max_wait: MAX_WAIT,
+            max_wait: RESERVE_TIMEOUT,
             waited_in_vain: Mutex::default(),
         }
     }
@@ -112,7 +112,7 @@ impl Default for MemoryBudget {
 impl MemoryBudget {
     /// Reserves memory for storing a response of `len` bytes, or the per-response maximum if `len` is `None`. Hold the permit until the
     /// response is stored. Returns `None` if the budget is exhausted, in which case the response must not be stored.
-    pub(crate) async fn take(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn reserve(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         // Short responses take little of the device's time, and should not wait for long ones.
         let is_long = len.is_none_or(|len| len >= UNIT_BYTES);
         let level = if is_long && self.backlog_bytes.is_high() {
@@ -122,24 +122,24 @@ impl MemoryBudget {
         };
         if level.is_high() && self.may_wait() {
             // Gives up sooner than the wait for memory, because the response can still be stored then, at the cost of more memory.
-            drop(Box::pin(tokio::time::timeout(self.max_wait / 4, level.fallen())).await);
+            drop(Box::pin(tokio::time::timeout(self.max_wait / 4, level.wait_if_high())).await);
         }
-        let units = units(len);
-        match self.try_take(units) {
-            None if self.may_wait() => self.wait(units).await,
+        let units = units_for(len);
+        match self.try_reserve(units) {
+            None if self.may_wait() => self.wait_for_units(units).await,
             memory => memory,
         }
     }
 
     /// Reserves the initial memory for storing a response, or returns `None` if the budget is exhausted. If `len` is unknown, covers only
     /// the first [`UNIT_BYTES`], because many streams never send more.
-    pub(crate) async fn take_first(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
-        self.take(len.or(Some(UNIT_BYTES - 1))).await
+    pub(crate) async fn reserve_initial(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
+        self.reserve(len.or(Some(UNIT_BYTES - 1))).await
     }
 
     /// Reserves memory to buffer a prefetched slice of `len` bytes. Returns `None` if the prefetch budget is exhausted, and the slice is
     /// then read back from disk.
-    pub(crate) fn take_ahead(&self, len: u64) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn reserve_prefetch(&self, len: u64) -> Option<OwnedSemaphorePermit> {
         let units = len.div_ceil(UNIT_BYTES).try_into().ok()?;
         self.ahead_units.clone().try_acquire_many_owned(units).ok()
     }
@@ -154,30 +154,30 @@ impl MemoryBudget {
     }
 
     /// Waits until the disk write backlog is empty. Also waits up to [`LAST_BYTES_WAIT`] for bodies that are still arriving.
-    pub(crate) async fn stores_finished(&self) {
+    pub(crate) async fn wait_for_stores(&self) {
         let begun = tokio::time::Instant::now();
         while self.backlog_bodies.amount.load(Ordering::SeqCst) > 0
-            || self.units.available_permits() < ALL_UNITS && begun.elapsed() < LAST_BYTES_WAIT
+            || self.units.available_permits() < TOTAL_UNITS && begun.elapsed() < LAST_BYTES_WAIT
         {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn try_take(&self, units: u32) -> Option<OwnedSemaphorePermit> {
+    fn try_reserve(&self, units: u32) -> Option<OwnedSemaphorePermit> {
         self.units.clone().try_acquire_many_owned(units).ok()
     }
 
     fn may_wait(&self) -> bool {
-        self.waited_in_vain.lock().is_none_or(|since| since.elapsed() >= PAUSE)
+        self.waited_in_vain.lock().is_none_or(|since| since.elapsed() >= FAIL_FAST_PERIOD)
     }
 
     /// Polls until `units` of memory are free, or returns `None` on timeout. Avoids the semaphore's FIFO queue, where one large reservation
     /// would block smaller ones that fit.
-    async fn wait(&self, units: u32) -> Option<OwnedSemaphorePermit> {
+    async fn wait_for_units(&self, units: u32) -> Option<OwnedSemaphorePermit> {
         let begun = Instant::now();
         while begun.elapsed() < self.max_wait {
-            tokio::time::sleep(RETRY).await;
-            if let Some(memory) = self.try_take(units) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Some(memory) = self.try_reserve(units) {
                 return Some(memory);
             }
         }
@@ -187,9 +187,12 @@ impl MemoryBudget {
 }
 
 /// Returns the memory units needed for a response of `len` bytes. The length is doubled, because hyper may buffer the same bytes.
-fn units(len: Option<u64>) -> u32 {
+fn units_for(len: Option<u64>) -> u32 {
     let units = len.map(|len| (2 * len.div_ceil(UNIT_BYTES)).max(1));
-    units.and_then(|units| u32::try_from(units).ok()).unwrap_or(MOST_UNITS).min(MOST_UNITS)
+    units
+        .and_then(|units| u32::try_from(units).ok())
+        .unwrap_or(MAX_UNITS_PER_RESPONSE)
+        .min(MAX_UNITS_PER_RESPONSE)
 }
 
 #[cfg(test)]
@@ -198,8 +201,8 @@ mod tests {
 
     async fn filled(budget: &MemoryBudget) -> Vec<OwnedSemaphorePermit> {
         let mut taken = Vec::new();
-        for _ in 0..ALL_UNITS / MOST_UNITS as usize {
-            taken.push(budget.take(None).await.expect("memory"));
+        for _ in 0..TOTAL_UNITS / MAX_UNITS_PER_RESPONSE as usize {
+            taken.push(budget.reserve(None).await.expect("memory"));
         }
         taken
     }
@@ -208,7 +211,7 @@ mod tests {
     async fn a_response_waits_until_another_one_is_stored() {
         let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
         let mut taken = filled(&budget).await;
-        let next = budget.take(Some(1 << 30));
+        let next = budget.reserve(Some(1 << 30));
         let mut next = std::pin::pin!(next);
         assert!(futures_util::poll!(&mut next).is_pending());
         taken.pop();
@@ -219,9 +222,9 @@ mod tests {
     async fn after_a_timeout_the_next_response_does_not_wait() {
         let mut budget = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
         let taken = filled(&budget).await;
-        assert!(budget.take(None).await.is_none());
+        assert!(budget.reserve(None).await.is_none());
         budget.max_wait = Duration::from_hours(1);
-        let next = budget.take(Some(1));
+        let next = budget.reserve(Some(1));
         let mut next = std::pin::pin!(next);
         assert!(matches!(futures_util::poll!(&mut next), std::task::Poll::Ready(None)));
         drop(taken);
@@ -231,8 +234,8 @@ mod tests {
     async fn a_stop_waits_for_the_backlog_and_for_responses_before_it() {
         let budget = MemoryBudget::default();
         let is_finished =
-            || futures_util::FutureExt::now_or_never(budget.stores_finished()).is_some();
-        let memory = budget.take(Some(1)).await;
+            || futures_util::FutureExt::now_or_never(budget.wait_for_stores()).is_some();
+        let memory = budget.reserve(Some(1)).await;
         assert!(!is_finished());
         let backlog = budget.add_to_backlog(1);
         drop(memory);
@@ -244,17 +247,17 @@ mod tests {
     #[test]
     fn slices_that_wait_for_their_readers_have_a_limit_of_their_own() {
         let budget = MemoryBudget::default();
-        let kept: Vec<_> = std::iter::from_fn(|| budget.take_ahead(8 << 20)).collect();
-        assert_eq!((kept.len(), budget.units.available_permits()), (8, ALL_UNITS));
+        let kept: Vec<_> = std::iter::from_fn(|| budget.reserve_prefetch(8 << 20)).collect();
+        assert_eq!((kept.len(), budget.units.available_permits()), (8, TOTAL_UNITS));
     }
 
     #[tokio::test]
     async fn only_long_responses_wait_for_a_device_that_is_behind() {
         let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
         let mut backlog: Vec<_> = (0..9).map(|_| budget.add_to_backlog(1 << 30)).collect();
-        let mut long = std::pin::pin!(budget.take(Some(1 << 20)));
+        let mut long = std::pin::pin!(budget.reserve(Some(1 << 20)));
         assert!(futures_util::poll!(&mut long).is_pending());
-        assert!(budget.take(Some(1000)).await.is_some());
+        assert!(budget.reserve(Some(1000)).await.is_some());
         backlog.pop();
         assert!(long.await.is_some());
     }
@@ -264,7 +267,8 @@ mod tests {
         let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
         let max_mib = MAX_BACKLOG_BYTES >> 20;
         let mut backlog: Vec<_> = (0..=max_mib).map(|_| budget.add_to_backlog(1 << 20)).collect();
-        let mut waiting: Vec<_> = (0..32).map(|_| Box::pin(budget.take(Some(1 << 20)))).collect();
+        let mut waiting: Vec<_> =
+            (0..32).map(|_| Box::pin(budget.reserve(Some(1 << 20)))).collect();
         let mut still_waiting = || {
             waiting.retain_mut(|take| futures_util::FutureExt::now_or_never(take).is_none());
             waiting.len()
@@ -281,7 +285,7 @@ mod tests {
         let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
         let mut backlog: Vec<_> =
             (0..=MAX_BACKLOG_BODIES).map(|_| budget.add_to_backlog(1)).collect();
-        let mut short = std::pin::pin!(budget.take(Some(1)));
+        let mut short = std::pin::pin!(budget.reserve(Some(1)));
         assert!(futures_util::poll!(&mut short).is_pending());
         backlog.pop();
         assert!(short.await.is_some());
@@ -291,6 +295,6 @@ mod tests {
     async fn a_device_that_stays_behind_keeps_no_response_from_being_stored() {
         let budget = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
         let _backlog: Vec<_> = (0..17).map(|_| budget.add_to_backlog(1 << 20)).collect();
-        assert!(budget.take(None).await.is_some());
+        assert!(budget.reserve(None).await.is_some());
     }
 }

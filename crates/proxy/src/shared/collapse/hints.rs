@@ -4,7 +4,7 @@ use std::time::Duration;
 use crate::bounded_table::BoundedTable;
 
 /// The time after which a [`UrlHint`] expires.
-const LIFETIME: Duration = Duration::from_mins(2);
+const HINT_LIFETIME: Duration = Duration::from_mins(2);
 /// Maximum number of hints in one table.
 const MAX_HINTS: usize = 64 * 1024;
 
@@ -31,7 +31,7 @@ pub(crate) enum UrlHint {
 
 impl UrlHint {
     /// Returns the two hints that disable request collapsing.
-    pub(crate) fn for_pass(with_credentials: bool) -> [Self; 2] {
+    pub(crate) fn for_bypass(with_credentials: bool) -> [Self; 2] {
         [Self::HitForPass { with_credentials }, Self::ErrorForPass { with_credentials }]
     }
 }
@@ -53,12 +53,12 @@ impl UrlHints {
         if hint == UrlHint::WrongDigest { &self.wrong_digests } else { &self.savings }
     }
 
-    pub(crate) fn note(&self, key: &str, hint: UrlHint) {
+    pub(crate) fn insert(&self, key: &str, hint: UrlHint) {
         self.table(hint).insert((key, hint), ());
     }
 
     pub(crate) fn has(&self, key: &str, hint: UrlHint) -> bool {
-        self.table(hint).get((key, hint)).is_some_and(|((), age)| age < LIFETIME)
+        self.table(hint).get((key, hint)).is_some_and(|((), age)| age < HINT_LIFETIME)
     }
 
     pub(crate) fn forget(&self, key: &str, hint: UrlHint) {
@@ -73,9 +73,9 @@ mod tests {
     #[test]
     fn other_hints_do_not_displace_a_wrong_digest() {
         let hints = UrlHints::default();
-        hints.note("file", UrlHint::WrongDigest);
+        hints.insert("file", UrlHint::WrongDigest);
         for number in 0..=MAX_HINTS {
-            hints.note(&number.to_string(), UrlHint::KeepRange);
+            hints.insert(&number.to_string(), UrlHint::KeepRange);
         }
         let kept =
             (0..=MAX_HINTS).filter(|number| hints.has(&number.to_string(), UrlHint::KeepRange));

@@ -47,7 +47,7 @@ pub(crate) struct InFlight {
 impl InFlight {
     /// Waits until the response headers arrive or the fetch ends, and returns the new state. The caller counts as a waiting client until
     /// then.
-    pub(crate) async fn state(&self) -> FetchState {
+    pub(crate) async fn wait_for_response(&self) -> FetchState {
         let mut state = self.state.subscribe();
         let known = state.wait_for(|state| !matches!(state, FetchState::Waiting)).await;
         known.map_or(FetchState::Retry, |state| state.clone())
@@ -58,7 +58,7 @@ impl InFlight {
     }
 
     /// Resolves when all waiting clients have left before the response headers arrived. Otherwise never resolves.
-    pub(crate) async fn abandoned(&self) {
+    pub(crate) async fn wait_until_abandoned(&self) {
         self.state.closed().await;
         if !self.is_waiting() {
             std::future::pending::<()>().await;
@@ -70,9 +70,9 @@ impl InFlight {
     }
 
     /// Returns the response body if it is currently being written to the cache.
-    pub(crate) fn arriving(&self) -> Option<Arc<SharedBody>> {
+    pub(crate) fn arriving_body(&self) -> Option<Arc<SharedBody>> {
         match &*self.state.borrow() {
-            FetchState::Arriving(body) if !body.is_settled() => Some(body.clone()),
+            FetchState::Arriving(body) if !body.has_store_ended() => Some(body.clone()),
             _ => None,
         }
     }
@@ -97,26 +97,27 @@ pub(crate) enum CollapseRole {
 }
 
 impl InFlightTable {
-    /// Returns the number of purges so far. Read it before a cache lookup and pass it to [`Self::enter`], which detects purges in between.
-    pub(crate) fn purges(&self) -> u64 {
+    /// Returns the number of purges so far. Read it before a cache lookup and pass it to [`Self::join_or_lead`], which detects purges in
+    /// between.
+    pub(crate) fn purge_count(&self) -> u64 {
         self.purges.load(Ordering::Acquire)
     }
 
     /// Joins an in-flight fetch of `key` that `fits` accepts, or registers a new fetch. `purges` is the purge count from before the cache
     /// lookup. Returns [`CollapseRole::Outdated`] if the count has changed.
-    pub(crate) fn enter(
+    pub(crate) fn join_or_lead(
         self: &Arc<Self>,
         key: &str,
         request: &Arc<ProxyRequest>,
         purges: Option<u64>,
         fits: impl Fn(&InFlight) -> bool,
     ) -> CollapseRole {
-        self.enter_as(Some(Instant::now()), key, request, purges, fits)
+        self.join_or_lead_at(Some(Instant::now()), key, request, purges, fits)
     }
 
     /// Joins an in-flight fetch of `key` that `fits` accepts, or registers a new fetch with the start time `began`. Returns
     /// [`CollapseRole::Outdated`] if the purge count no longer equals `purges`.
-    pub(crate) fn enter_as(
+    pub(crate) fn join_or_lead_at(
         self: &Arc<Self>,
         began: Option<Instant>,
         key: &str,
@@ -125,7 +126,7 @@ impl InFlightTable {
         fits: impl Fn(&InFlight) -> bool,
     ) -> CollapseRole {
         let mut flights = self.flights.lock();
-        if purges.is_some_and(|before| before != self.purges()) {
+        if purges.is_some_and(|before| before != self.purge_count()) {
             return CollapseRole::Outdated;
         }
         let key: Arc<str> = key.into();
@@ -142,13 +143,13 @@ impl InFlightTable {
     }
 
     /// Finds the newest unpurged body for `key` that is still being stored and whose response headers satisfy `fits`.
-    pub(crate) fn arriving(
+    pub(crate) fn find_arriving_body(
         &self,
         key: &str,
         fits: impl Fn(&Stored) -> bool,
     ) -> Option<Arc<SharedBody>> {
         let flights = self.flights.lock();
-        let mut bodies = flights.get(key)?.iter().rev().filter_map(|flight| flight.arriving());
+        let mut bodies = flights.get(key)?.iter().rev().filter_map(|flight| flight.arriving_body());
         bodies.find(|body| !body.is_outdated() && fits(&body.head))
     }
 
@@ -157,7 +158,7 @@ impl InFlightTable {
     }
 
     /// Marks the in-flight responses that match `purged`, so that they are neither shared with later requests nor stored.
-    pub(crate) fn outdate(&self, purged: &Purge) {
+    pub(crate) fn mark_purged(&self, purged: &Purge) {
         let flights = self.flights.lock();
         self.purges.fetch_add(1, Ordering::AcqRel);
         for (key, flight) in
@@ -195,20 +196,20 @@ impl LeaderGuard {
     }
 
     /// Records the response's tags, so that purges by tag apply to it. Call it before publishing the response.
-    pub(crate) fn learn_tags(&self, head: &Stored) {
-        self.flight.mark.learn_tags(&[head]);
+    pub(crate) fn record_tags(&self, head: &Stored) {
+        self.flight.mark.record_tags(&[head]);
     }
 
     /// Records the tags of a revalidated response, from both its `former` and its new headers, so that purging any of them applies to it.
-    pub(crate) fn learn_renewed_tags(&self, former: &Stored, head: &Stored) {
-        self.flight.mark.learn_tags(&[former, head]);
+    pub(crate) fn record_renewed_tags(&self, former: &Stored, head: &Stored) {
+        self.flight.mark.record_tags(&[former, head]);
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
         self.flight.mark.is_purged()
     }
 
-    pub(crate) fn mark(&self) -> Arc<PurgeMark> {
+    pub(crate) fn purge_mark(&self) -> Arc<PurgeMark> {
         self.flight.mark.clone()
     }
 }

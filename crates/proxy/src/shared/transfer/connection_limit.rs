@@ -5,19 +5,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Minimum duration of a throughput measurement.
-const MIN_SAMPLE: Duration = Duration::from_millis(200);
+const MIN_SAMPLE_TIME: Duration = Duration::from_millis(200);
 /// How long to wait for added connections to improve throughput before undoing the increase. Allows for TCP slow start.
-const MAX_SAMPLE: Duration = Duration::from_secs(2);
+const MAX_SAMPLE_TIME: Duration = Duration::from_secs(2);
 /// How long to wait before trying more connections again, after an increase did not improve throughput.
-const PAUSE: Duration = Duration::from_secs(30);
+const GROWTH_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// No connections are added to a download that is expected to finish within this time.
 const MIN_TIME_LEFT: Duration = Duration::from_secs(1);
 /// The factor by which the connection limit is raised. The increase is undone unless throughput grows by the factor [`MIN_GAIN`].
-const STEP: usize = 4;
+const GROWTH_FACTOR: usize = 4;
 /// The factor by which throughput must grow for an increase of the connection limit to be retained.
 const MIN_GAIN: f64 = 1.5;
 /// The initial concurrency for range requests. Two requests overlap, so the origin is not idle between slices.
-const MIN_FOR_RANGES: usize = 2;
+const INITIAL_RANGE_REQUESTS: usize = 2;
 
 /// A snapshot of a download's progress, used to measure throughput.
 #[derive(Debug, Clone, Copy)]
@@ -44,9 +44,9 @@ pub(crate) struct ConnectionLimit {
 
 impl ConnectionLimit {
     /// Creates a limit that can grow up to `ceiling`. It starts at 1 if one response is delivering the whole body (`has_whole_response`),
-    /// and at [`MIN_FOR_RANGES`] otherwise.
+    /// and at [`INITIAL_RANGE_REQUESTS`] otherwise.
     pub(crate) fn new(ceiling: usize, has_whole_response: bool) -> Self {
-        let current = if has_whole_response { 1 } else { MIN_FOR_RANGES };
+        let current = if has_whole_response { 1 } else { INITIAL_RANGE_REQUESTS };
         Self { current, ceiling: ceiling.max(1), before: None, sample: None, paused_until: None }
     }
 
@@ -77,18 +77,18 @@ impl ConnectionLimit {
             return;
         };
         let elapsed = now - began;
-        if elapsed < MIN_SAMPLE {
+        if elapsed < MIN_SAMPLE_TIME {
             return;
         }
         let speed = (progress.received - received) as f64 / elapsed.as_secs_f64();
         match self.before {
             Some((limit, former)) if speed <= former * MIN_GAIN => {
-                if elapsed < MAX_SAMPLE {
+                if elapsed < MAX_SAMPLE_TIME {
                     return;
                 }
-                self.current = limit.max(MIN_FOR_RANGES);
+                self.current = limit.max(INITIAL_RANGE_REQUESTS);
                 self.before = None;
-                self.paused_until = Some(now + PAUSE);
+                self.paused_until = Some(now + GROWTH_RETRY_DELAY);
             }
             _ if self.current >= self.ceiling
                 || progress.left as f64 <= speed * MIN_TIME_LEFT.as_secs_f64() =>
@@ -97,7 +97,7 @@ impl ConnectionLimit {
             }
             _ => {
                 self.before = Some((self.current, speed));
-                self.current = (self.current * STEP).min(self.ceiling);
+                self.current = (self.current * GROWTH_FACTOR).min(self.ceiling);
             }
         }
         self.sample = None;

@@ -20,11 +20,11 @@ use crate::store::stored_response::SlicedBody;
 use crate::store::transient::TransientBody;
 
 /// Node-wide limit on concurrent requests that prefetch slices.
-const MAX_AHEAD: usize = 64;
+const MAX_PREFETCH_REQUESTS: usize = 64;
 /// How long new downloads use the reduced concurrency limit after an origin has throttled requests.
 const THROTTLE_LIFETIME: Duration = Duration::from_mins(2);
 /// Maximum number of routes whose reduced concurrency limit is remembered.
-const MAX_THROTTLED: usize = 1024;
+const MAX_THROTTLED_ROUTES: usize = 1024;
 
 /// A fill: the download of one body's missing slices, shared by all its readers.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ pub(crate) enum DigestCheck {
 impl FillState {
     /// Notes that the cache no longer has a slice, so that it is fetched again for the readers that need it.
     pub(crate) fn note_lost(&mut self, index: u64) {
-        if self.schedule.known(index) == Some(SliceState::Complete)
+        if self.schedule.known_state(index) == Some(SliceState::Complete)
             && !self.fetched.contains_key(&index)
         {
             self.schedule.set(index, SliceState::Missing);
@@ -98,14 +98,17 @@ impl FillState {
 
 impl SliceFill {
     /// Applies `change` to the download's state, and wakes all waiting tasks.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut FillState) -> T) -> T {
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut FillState) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
     }
 
     /// Waits until `look` returns `Some`, calling it after each state change.
-    pub(crate) async fn until<T>(&self, mut look: impl FnMut(&mut FillState) -> Option<T>) -> T {
+    pub(crate) async fn wait_until<T>(
+        &self,
+        mut look: impl FnMut(&mut FillState) -> Option<T>,
+    ) -> T {
         loop {
             let changed = self.changed.notified();
             if let Some(found) = look(&mut self.state.lock()) {
@@ -128,7 +131,7 @@ pub(crate) struct FillTable {
     /// The total number of running slice requests.
     running: AtomicUsize,
     /// For each route whose origin has throttled requests, the number of concurrent requests that the origin accepted.
-    throttled: BoundedTable<usize, MAX_THROTTLED>,
+    throttled: BoundedTable<usize, MAX_THROTTLED_ROUTES>,
 }
 
 /// A guard that makes readers wait for a [`SliceFill`] that is about to start.
@@ -164,7 +167,7 @@ impl FillTable {
 
     /// Whether `request` should not join the download of a body that is too large to cache and is stored only temporarily. True if that
     /// download has no readers left, or if `request` comes from `warm`, which needs a lasting copy. False for all other bodies.
-    pub(crate) fn is_useless_to(
+    pub(crate) fn is_unjoinable_for(
         &self,
         request: &ProxyRequest,
         slices: Option<SliceLayout>,
@@ -176,7 +179,7 @@ impl FillTable {
     }
 
     /// Updates the totals when one download's number of running requests changes from `before` to `now`.
-    pub(crate) fn count(&self, before: usize, now: usize) {
+    pub(crate) fn update_request_count(&self, before: usize, now: usize) {
         for (total, before, now) in
             [(&self.running, before, now), (&self.busy, before.min(1), now.min(1))]
         {
@@ -185,12 +188,12 @@ impl FillTable {
         }
     }
 
-    /// Returns the prefetch concurrency limit for a download with `of_this_fill` running requests. Active downloads share [`MAX_AHEAD`]
-    /// equally.
-    pub(crate) fn share(&self, of_this_fill: usize) -> usize {
+    /// Returns the prefetch concurrency limit for a download with `of_this_fill` running requests. Active downloads share
+    /// [`MAX_PREFETCH_REQUESTS`] equally.
+    pub(crate) fn prefetch_limit(&self, of_this_fill: usize) -> usize {
         let of_others = self.running.load(Ordering::Relaxed).saturating_sub(of_this_fill);
-        let equal = MAX_AHEAD.div_ceil(self.busy.load(Ordering::Relaxed).max(1));
-        equal.min(MAX_AHEAD.saturating_sub(of_others))
+        let equal = MAX_PREFETCH_REQUESTS.div_ceil(self.busy.load(Ordering::Relaxed).max(1));
+        equal.min(MAX_PREFETCH_REQUESTS.saturating_sub(of_others))
     }
 
     /// Returns the concurrency limit for a new download: the route's setting, lowered if the origin has recently throttled requests.

@@ -48,7 +48,7 @@ impl PurgeMark {
 
     /// Records the tags of `heads` (the new head, and the old one after a revalidation). Marks the response as purged if any of those tags
     /// was purged while it was in flight.
-    pub(crate) fn learn_tags(&self, heads: &[&Stored]) {
+    pub(crate) fn record_tags(&self, heads: &[&Stored]) {
         let tags = || heads.iter().flat_map(|head| tags(head));
         let mut state = self.0.lock();
         if let MarkState::Unknown(purged) = &*state {

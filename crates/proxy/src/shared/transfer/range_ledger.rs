@@ -11,26 +11,26 @@ use tokio::time::Instant;
 /// The size of a block, the unit that one checksum covers. Requested ranges are widened to block boundaries.
 pub(crate) const BLOCK_BYTES: u64 = 256 << 10;
 /// Maximum number of checksums per call between members, so that the JSON fits the message size limit.
-pub(crate) const MAX_SUMS: usize = 2048;
+pub(crate) const MAX_SUMS_PER_CALL: usize = 2048;
 /// How long range requests are refused after corruption is found. Long enough that a client retrying an aborted response is refused, which
 /// makes it give up.
-pub(super) const REFUSAL: Duration = Duration::from_mins(2);
+pub(super) const REFUSAL_PERIOD: Duration = Duration::from_mins(2);
 /// After corruption, members refuse range requests until a deadline that they share. Extensions of that deadline up to this length are
 /// ignored. Otherwise network latency would push it back with every exchange.
-const MIN_EXTENSION: Duration = Duration::from_secs(30);
+const MIN_REFUSAL_EXTENSION: Duration = Duration::from_secs(30);
 /// A file counts as idle after this long without a range request.
-pub(super) const IDLE: Duration = Duration::from_mins(10);
+pub(super) const IDLE_AFTER: Duration = Duration::from_mins(10);
 /// The number of checksums per page, the unit of allocation.
-pub(super) const PAGE_SUMS: u8 = 64;
+pub(super) const SUMS_PER_PAGE: u8 = 64;
 /// How often a file's unchanged state is written to the journal again, so that the file does not appear idle after a restart.
 const RESAVE_AFTER: Duration = Duration::from_mins(1);
 /// Before sending a file's last byte, a member asks a quorum whether unverified bytes were sent. The replies are reused for this long.
 ///
 /// This is shorter than the timeout of a call between members, so the replies expire before another member gives up on notifying this one.
-const ANSWERS_LAST: Duration = Duration::from_secs(1);
+const QUORUM_REPLY_LIFETIME: Duration = Duration::from_secs(1);
 /// Members elect the one that verifies a file by the highest bid ([`RangeLedger::claim`]). A member that is already verifying bids this
 /// value, so that it cannot be outbid.
-pub(crate) const READING: u64 = u64::MAX;
+pub(crate) const VERIFYING_BID: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(crate) struct RangeLedger {
@@ -47,7 +47,7 @@ pub(crate) struct RangeLedger {
     consulted_at: Option<Instant>,
     blocks: u64,
     /// The block checksums, by page number. Zero means that a block has no checksum.
-    pages: BTreeMap<u64, Box<[u64; PAGE_SUMS as usize]>>,
+    pages: BTreeMap<u64, Box<[u64; SUMS_PER_PAGE as usize]>>,
     /// A bitmap per page of the checksums that this member has replicated to a quorum.
     shared: BTreeMap<u64, u64>,
     /// All blocks before this index have verified checksums.
@@ -107,7 +107,7 @@ impl RangeLedger {
     }
 
     pub(super) fn is_idle(&self, now: Instant) -> bool {
-        now - self.used_at >= IDLE
+        now - self.used_at >= IDLE_AFTER
     }
 
     pub(super) fn touch(&mut self, now: Instant) {
@@ -116,7 +116,7 @@ impl RangeLedger {
     }
 
     /// Whether range requests were refused because of possible corruption, and the refusal period has expired.
-    pub(super) fn has_ended(&self, now: Instant) -> bool {
+    pub(super) fn has_refusal_expired(&self, now: Instant) -> bool {
         matches!(self.stage, LedgerStage::Refusing(until) if until <= now)
     }
 
@@ -159,7 +159,7 @@ impl RangeLedger {
 
     /// Whether a range must wait for verification, because it could complete a download that contains unverified bytes. `has_end` is true
     /// if the range includes the file's last byte.
-    pub(crate) fn holds_back(&self, has_end: bool) -> bool {
+    pub(crate) fn must_await_verification(&self, has_end: bool) -> bool {
         self.stage == LedgerStage::Open && (has_end || self.has_sent_end)
     }
 
@@ -167,7 +167,7 @@ impl RangeLedger {
     /// sent unverified bytes.
     pub(crate) fn needs_quorum(&self, has_end: bool, now: Instant) -> bool {
         (has_end || self.is_restored && self.has_sent_end)
-            && self.consulted_at.is_none_or(|then| now - then >= ANSWERS_LAST)
+            && self.consulted_at.is_none_or(|then| now - then >= QUORUM_REPLY_LIFETIME)
     }
 
     pub(crate) fn note_quorum(&mut self, asked_at: Instant) {
@@ -176,7 +176,7 @@ impl RangeLedger {
     }
 
     /// Returns the checksums of all blocks, or `None` if the file has not been verified.
-    pub(crate) fn right_sums(&self) -> Option<Vec<u64>> {
+    pub(crate) fn verified_sums(&self) -> Option<Vec<u64>> {
         let sums = self.pages.values().flat_map(|page| **page).take_while(|sum| *sum != 0);
         (self.stage == LedgerStage::Settled).then(|| sums.collect())
     }
@@ -184,33 +184,34 @@ impl RangeLedger {
     /// Returns whether a range may finish without waiting for verification. If so, and `has_end` is true, records that the file's last byte
     /// was sent.
     pub(crate) fn admit(&mut self, has_end: bool) -> bool {
-        let is_admitted = !self.is_refusing() && !self.holds_back(has_end);
+        let is_admitted = !self.is_refusing() && !self.must_await_verification(has_end);
         self.has_sent_end |= is_admitted && has_end;
         is_admitted
     }
 
     /// Records that clients are receiving unverified bytes of the file. Call it before sending them. Does nothing if the file is already
     /// verified or its ranges are being refused.
-    pub(crate) fn open(&mut self) {
+    pub(crate) fn mark_sending_unverified(&mut self) {
         if self.stage == LedgerStage::Unused {
             self.stage = LedgerStage::Open;
         }
     }
 
     pub(crate) fn refuse(&mut self, now: Instant) {
-        self.refuse_until(now + REFUSAL);
+        self.refuse_until(now + REFUSAL_PERIOD);
     }
 
     fn refuse_until(&mut self, until: Instant) {
-        if !matches!(self.stage, LedgerStage::Refusing(end) if until <= end + MIN_EXTENSION) {
+        if !matches!(self.stage, LedgerStage::Refusing(end) if until <= end + MIN_REFUSAL_EXTENSION)
+        {
             self.stage = LedgerStage::Refusing(until);
         }
     }
 
     /// Whether the checksum of `block` is verified, or this member has replicated it to a quorum. A checksum received from another member
     /// does not count, because it may have reached no one else.
-    pub(crate) fn is_shared(&self, block: u64) -> bool {
-        let (page, slot) = place_of(block);
+    pub(crate) fn is_replicated(&self, block: u64) -> bool {
+        let (page, slot) = page_position(block);
         match self.stage {
             LedgerStage::Open => {
                 self.shared.get(&page).is_some_and(|bits| *bits & (1 << slot) != 0)
@@ -220,14 +221,14 @@ impl RangeLedger {
         }
     }
 
-    pub(crate) fn note_shared(&mut self, list: &BlockSums) {
-        for (page, slot) in (list.first..self.blocks).take(list.sums.len()).map(place_of) {
+    pub(crate) fn mark_replicated(&mut self, list: &BlockSums) {
+        for (page, slot) in (list.first..self.blocks).take(list.sums.len()).map(page_position) {
             *self.shared.entry(page).or_default() |= 1 << slot;
         }
     }
 
-    fn note(&mut self, block: u64, sum: u64, now: Instant) {
-        let (page, slot) = place_of(block);
+    fn record_sum(&mut self, block: u64, sum: u64, now: Instant) {
+        let (page, slot) = page_position(block);
         let sum = sum.max(1);
         let known = &mut self.pages.entry(page).or_insert_with(|| Box::new([0; _]))[slot];
         if *known == 0 {
@@ -237,10 +238,10 @@ impl RangeLedger {
         }
     }
 
-    pub(crate) fn note_all(&mut self, list: &BlockSums, now: Instant) {
+    pub(crate) fn record_sums(&mut self, list: &BlockSums, now: Instant) {
         self.used_at = self.used_at.max(now);
         for (block, sum) in (list.first..self.blocks).zip(&list.sums) {
-            self.note(block, *sum, now);
+            self.record_sum(block, *sum, now);
         }
         if list.are_right && list.first <= self.confirmed && !self.is_refusing() {
             self.confirmed = self.confirmed.max(list.first + list.sums.len() as u64);
@@ -264,10 +265,10 @@ impl RangeLedger {
 
     pub(crate) fn merge(&mut self, news: &LedgerNews, now: Instant) {
         if news.is_open {
-            self.open();
+            self.mark_sending_unverified();
         }
         if !news.refusal.is_zero() {
-            self.refuse_until(now + news.refusal.min(REFUSAL));
+            self.refuse_until(now + news.refusal.min(REFUSAL_PERIOD));
         }
         self.has_sent_end |= news.has_sent_end;
         if news.claim > self.claim {
@@ -280,7 +281,7 @@ impl RangeLedger {
     pub(super) fn news_to_save(&mut self, has_sums: bool, now: Instant) -> Option<LedgerNews> {
         let (stage, has_sent_end, saved_at) = self.saved;
         let is_same = stage == self.stage && has_sent_end == self.has_sent_end;
-        if self.has_ended(now) || is_same && !has_sums && now - saved_at < RESAVE_AFTER {
+        if self.has_refusal_expired(now) || is_same && !has_sums && now - saved_at < RESAVE_AFTER {
             return None;
         }
         self.saved = (self.stage, self.has_sent_end, now);
@@ -292,7 +293,7 @@ impl RangeLedger {
         self.is_restored = true;
         self.merge(news, then);
         if news.is_open {
-            self.note_all(list, then);
+            self.record_sums(list, then);
         } else {
             self.clear();
         }
@@ -300,9 +301,9 @@ impl RangeLedger {
 }
 
 /// Returns the `(page number, index within the page)` at which the checksum of `block` is stored.
-fn place_of(block: u64) -> (u64, usize) {
-    let slot = block % u64::from(PAGE_SUMS);
-    (block / u64::from(PAGE_SUMS), usize::try_from(slot).unwrap_or_default())
+fn page_position(block: u64) -> (u64, usize) {
+    let slot = block % u64::from(SUMS_PER_PAGE);
+    (block / u64::from(SUMS_PER_PAGE), usize::try_from(slot).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -321,13 +322,13 @@ mod tests {
             (8, &lists[..], LedgerStage::Settled),
             (8, &lists[1..], LedgerStage::Open),
             (8, &lists[..2], LedgerStage::Open),
-            (1, &lists[..], LedgerStage::Refusing(now + REFUSAL)),
+            (1, &lists[..], LedgerStage::Refusing(now + REFUSAL_PERIOD)),
         ] {
             let mut ledger = RangeLedger::new(3 * BLOCK_BYTES - 1, now);
-            ledger.open();
-            ledger.note(1, sent, now);
+            ledger.mark_sending_unverified();
+            ledger.record_sum(1, sent, now);
             for list in heard {
-                ledger.note_all(list, now);
+                ledger.record_sums(list, now);
             }
             assert_eq!(ledger.stage, expected);
         }

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::range_ledger::{BlockSums, LedgerNews, LedgerStage, PAGE_SUMS, RangeLedger};
+use super::range_ledger::{BlockSums, LedgerNews, LedgerStage, RangeLedger, SUMS_PER_PAGE};
 use crate::store::journal_file::JournalFile;
 
 /// Maximum number of checksum pages across all files. They take 32 MiB, and cover 1 TiB of file content.
@@ -19,7 +19,7 @@ const MAX_PAGES: usize = 65_536;
 /// Maximum number of files tracked by a [`RangeLedger`]. Each takes less than 1 KiB, excluding its checksums.
 const MAX_LEDGERS: usize = 8192;
 /// [`MAX_PAGES`] and [`MAX_LEDGERS`] are enforced each time this many checksum pages or files have been added.
-const SWEEP_AFTER: usize = 512;
+const ADDITIONS_PER_SWEEP: usize = 512;
 /// Journal entries older than this are skipped at startup, because no download is expected to last longer.
 const MAX_AGE: Duration = Duration::from_hours(24);
 
@@ -53,16 +53,20 @@ impl RangeLedgers {
         let now = Instant::now();
         let replay = |(name, news, list): (LedgerName, LedgerNews, BlockSums), age| {
             let then = now.checked_sub(age).unwrap_or(now);
-            self.make_room(&list, then);
-            self.of(name, then).send_modify(|ledger| ledger.replay(&news, &list, then));
+            self.account_for_sums(&list, then);
+            self.get_or_create(name, then).send_modify(|ledger| ledger.replay(&news, &list, then));
         };
         self.journal.get_or_init(|| JournalFile::open(path, MAX_AGE, replay));
     }
 
-    pub(crate) fn of(&self, name: LedgerName, now: Instant) -> watch::Sender<RangeLedger> {
+    pub(crate) fn get_or_create(
+        &self,
+        name: LedgerName,
+        now: Instant,
+    ) -> watch::Sender<RangeLedger> {
         let mut table = self.table.lock();
         if let Some(known) = table.ledgers.get(&name)
-            && !known.borrow().has_ended(now)
+            && !known.borrow().has_refusal_expired(now)
         {
             known.send_if_modified(|ledger| {
                 ledger.touch(now);
@@ -70,7 +74,7 @@ impl RangeLedgers {
             });
             return known.clone();
         }
-        table.grow(1, now);
+        table.record_growth(1, now);
         let new = watch::Sender::new(RangeLedger::new(name.1, now));
         table.ledgers.insert(name, new.clone());
         new
@@ -85,7 +89,7 @@ impl RangeLedgers {
         list: &BlockSums,
     ) {
         let now = Instant::now();
-        self.make_room(list, now);
+        self.account_for_sums(list, now);
         let Some(journal) = self.journal.get() else { return };
         let unproven = if list.are_right { &BlockSums::default() } else { list };
         // Under the ledger's lock, so that the entries have the order of its changes.
@@ -98,23 +102,25 @@ impl RangeLedgers {
     }
 
     /// Waits until the queued journal entries would survive a process crash. Gives up if the disk fails or stalls.
-    pub(crate) async fn written(&self) {
+    pub(crate) async fn wait_until_written(&self) {
         if let Some(journal) = self.journal.get() {
-            journal.written().await;
+            journal.wait_until_written().await;
         }
     }
 
-    fn make_room(&self, list: &BlockSums, now: Instant) {
+    fn account_for_sums(&self, list: &BlockSums, now: Instant) {
         if !list.sums.is_empty() {
-            self.table.lock().grow(list.sums.len().div_ceil(PAGE_SUMS.into()) + 1, now);
+            self.table
+                .lock()
+                .record_growth(list.sums.len().div_ceil(SUMS_PER_PAGE.into()) + 1, now);
         }
     }
 }
 
 impl LedgerTable {
-    fn grow(&mut self, count: usize, now: Instant) {
+    fn record_growth(&mut self, count: usize, now: Instant) {
         self.growth += count;
-        if self.growth >= SWEEP_AFTER {
+        if self.growth >= ADDITIONS_PER_SWEEP {
             self.growth = 0;
             self.sweep(MAX_PAGES, MAX_LEDGERS, now);
         }
@@ -152,7 +158,7 @@ impl LedgerTable {
 mod tests {
     use super::*;
     use crate::clock::now_ms;
-    use crate::shared::transfer::range_ledger::{IDLE, REFUSAL};
+    use crate::shared::transfer::range_ledger::{IDLE_AFTER, REFUSAL_PERIOD};
 
     fn name(number: usize) -> LedgerName {
         LedgerName(number as u64, u64::MAX)
@@ -166,25 +172,25 @@ mod tests {
     fn a_running_download_loses_its_checksums_last_and_is_then_refused() {
         use LedgerStage::{Open, Refusing, Settled, Unused};
         let then = Instant::now();
-        let now = then + IDLE;
+        let now = then + IDLE_AFTER;
         for (max_pages, max_ledgers, expected) in [
             (9, 9, [Open, Settled, Open, Settled]),
             (2, 9, [Open, Settled, Unused, Unused]),
             (1, 9, [Open, Unused, Unused, Unused]),
             (9, 1, [Open, Unused, Unused, Unused]),
-            (0, 9, [Refusing(now + REFUSAL), Unused, Unused, Unused]),
+            (0, 9, [Refusing(now + REFUSAL_PERIOD), Unused, Unused, Unused]),
         ] {
             let ledgers = RangeLedgers::default();
             let uses = [(Open, now), (Settled, now), (Open, then), (Settled, then)];
             for (number, (stage, used_at)) in uses.into_iter().enumerate() {
-                ledgers.of(name(number), used_at).send_modify(|ledger| {
+                ledgers.get_or_create(name(number), used_at).send_modify(|ledger| {
                     ledger.stage = stage;
-                    ledger.note_all(&one_sum(0), used_at);
+                    ledger.record_sums(&one_sum(0), used_at);
                 });
             }
             ledgers.table.lock().sweep(max_pages, max_ledgers, now);
             assert_eq!(
-                [0, 1, 2, 3].map(|number| ledgers.of(name(number), now).borrow().stage),
+                [0, 1, 2, 3].map(|number| ledgers.get_or_create(name(number), now).borrow().stage),
                 expected
             );
         }
@@ -194,11 +200,11 @@ mod tests {
     fn a_single_ledger_cannot_outgrow_the_limit() {
         let now = Instant::now();
         let ledgers = RangeLedgers::default();
-        let ledger = ledgers.of(name(0), now);
-        for page in 0..MAX_PAGES + SWEEP_AFTER {
-            let list = one_sum(page as u64 * u64::from(PAGE_SUMS));
+        let ledger = ledgers.get_or_create(name(0), now);
+        for page in 0..MAX_PAGES + ADDITIONS_PER_SWEEP {
+            let list = one_sum(page as u64 * u64::from(SUMS_PER_PAGE));
             ledgers.save(name(0), &ledger, &list);
-            ledger.send_modify(|ledger| ledger.note_all(&list, now));
+            ledger.send_modify(|ledger| ledger.record_sums(&list, now));
         }
         assert!(ledger.borrow().page_count() < MAX_PAGES);
     }
@@ -209,28 +215,32 @@ mod tests {
         let path = folder.path().join("journal");
         let now = Instant::now();
         let mut ledger = RangeLedger::new(1, now);
-        ledger.open();
+        ledger.mark_sending_unverified();
         let entry = serde_json::to_string(&(name(0), ledger.news(now), one_sum(0))).unwrap();
         for (hours, pages) in [(23, 1), (25, 0)] {
             let written_ms = now_ms() - hours * 3_600_000;
             std::fs::write(&path, format!("{written_ms} {entry}")).unwrap();
             let restarted = RangeLedgers::default();
             restarted.open_journal(path.clone());
-            assert_eq!(restarted.of(name(0), now).borrow().page_count(), pages, "{hours}");
+            assert_eq!(
+                restarted.get_or_create(name(0), now).borrow().page_count(),
+                pages,
+                "{hours}"
+            );
         }
     }
 
     #[test]
     fn a_refusal_ends_at_the_same_time_on_all_members() {
         let now = Instant::now();
-        let later = now + REFUSAL / 2;
+        let later = now + REFUSAL_PERIOD / 2;
         let members = [RangeLedgers::default(), RangeLedgers::default()];
-        members[0].of(name(0), now).send_modify(|ledger| ledger.refuse(now));
-        let news = members[0].of(name(0), later).borrow().news(later);
-        members[1].of(name(0), later).send_modify(|ledger| ledger.merge(&news, later));
+        members[0].get_or_create(name(0), now).send_modify(|ledger| ledger.refuse(now));
+        let news = members[0].get_or_create(name(0), later).borrow().news(later);
+        members[1].get_or_create(name(0), later).send_modify(|ledger| ledger.merge(&news, later));
         for member in members {
-            assert!(member.of(name(0), later).borrow().is_refusing());
-            assert!(!member.of(name(0), now + REFUSAL).borrow().is_refusing());
+            assert!(member.get_or_create(name(0), later).borrow().is_refusing());
+            assert!(!member.get_or_create(name(0), now + REFUSAL_PERIOD).borrow().is_refusing());
         }
     }
 
@@ -238,11 +248,16 @@ mod tests {
     fn an_end_that_was_sent_holds_back_other_ranges_until_the_file_is_idle() {
         let now = Instant::now();
         let ledgers = RangeLedgers::default();
-        ledgers.of(name(0), now).send_modify(|ledger| {
+        ledgers.get_or_create(name(0), now).send_modify(|ledger| {
             assert!(ledger.admit(true));
-            ledger.open();
+            ledger.mark_sending_unverified();
         });
-        assert!(ledgers.of(name(0), now).borrow().holds_back(false));
-        assert!(!ledgers.of(name(0), now + IDLE).borrow().holds_back(false));
+        assert!(ledgers.get_or_create(name(0), now).borrow().must_await_verification(false));
+        assert!(
+            !ledgers
+                .get_or_create(name(0), now + IDLE_AFTER)
+                .borrow()
+                .must_await_verification(false)
+        );
     }
 }

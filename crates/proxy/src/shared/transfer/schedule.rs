@@ -15,18 +15,18 @@ use super::connection_limit::{ConnectionLimit, FillProgress};
 const MAX_REFUSALS: u32 = 3;
 /// Maximum `Retry-After` to wait for if giving up on range requests is cheap: no slice has arrived yet, or an open whole-body response will
 /// soon reach the readers.
-const MAX_IDLE_PAUSE: Duration = Duration::from_secs(5);
+const MAX_RETRY_AFTER_IDLE: Duration = Duration::from_secs(5);
 /// Maximum `Retry-After` to wait for in the middle of a download. It is long because giving up makes each reader contact the origin itself,
 /// where it would be throttled too and fail.
-const MAX_PAUSE_UNDER_WAY: Duration = Duration::from_mins(1);
+const MAX_RETRY_AFTER_ACTIVE: Duration = Duration::from_mins(1);
 /// Maximum number of retries for a failed slice request.
 const MAX_RETRIES: u32 = 3;
 /// The delay before a failed slice request is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(400);
+const RETRY_DELAY: Duration = Duration::from_millis(400);
 /// The number of recent slice download times whose median is used to detect a slow slice.
-const TIMED_SLICES: usize = 15;
+const SLICE_TIME_SAMPLES: usize = 15;
 /// A slice must take at least this much longer than the median before it is retried on a new connection.
-const MIN_DELAY: Duration = Duration::from_millis(500);
+const MIN_STRAGGLER_LAG: Duration = Duration::from_millis(500);
 
 /// The download state of one slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +115,7 @@ pub(crate) struct SliceSchedule {
     has_begun: bool,
     /// The number of failed requests for each slice that is still missing.
     failures: BTreeMap<u64, u32>,
-    /// Whether waiting tasks must be woken, because slice states or reader positions have changed. Reset by [`Self::take_news`].
+    /// Whether waiting tasks must be woken, because slice states or reader positions have changed. Reset by [`Self::take_changed`].
     has_news: bool,
     times: Vec<Duration>,
 }
@@ -164,12 +164,12 @@ impl SliceSchedule {
     }
 
     /// The state of a slice, if it is known.
-    pub(crate) fn known(&self, index: u64) -> Option<SliceState> {
+    pub(crate) fn known_state(&self, index: u64) -> Option<SliceState> {
         self.states.get(&index).copied()
     }
 
     fn state(&self, index: u64) -> SliceState {
-        self.known(index).unwrap_or(SliceState::Missing)
+        self.known_state(index).unwrap_or(SliceState::Missing)
     }
 
     pub(crate) fn set(&mut self, index: u64, state: SliceState) {
@@ -179,12 +179,12 @@ impl SliceSchedule {
 
     /// Returns whether a slice was found or failed, or a reader's range advanced, since the last call. If so, the caller must wake the
     /// waiting tasks.
-    pub(crate) fn take_news(&mut self) -> bool {
+    pub(crate) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
 
     /// Looks up which slices ahead of the readers are stored, and advances background downloads past complete slices.
-    pub(crate) fn survey(&mut self, is_stored: impl Fn(u64) -> bool) {
+    pub(crate) fn scan_stored_slices(&mut self, is_stored: impl Fn(u64) -> bool) {
         let places = |schedule: &Self| {
             (
                 schedule.states.len(),
@@ -206,7 +206,8 @@ impl SliceSchedule {
             {
                 slices.start += 1;
             }
-            let failed = ahead(slices, window).filter(|index| state(*index) == SliceState::Failed);
+            let failed =
+                limit_to_window(slices, window).filter(|index| state(*index) == SliceState::Failed);
             let has_failed = failed.count() > 0;
             !(is_background && (has_failed || slices.is_empty()))
         });
@@ -217,12 +218,12 @@ impl SliceSchedule {
     /// client is waiting for.
     pub(crate) fn next_requests(&mut self, now: Instant, most_ahead: usize) -> Vec<(u64, u64)> {
         let is_long_pause =
-            self.paused_until.is_some_and(|until| until > now + self.longest_pause());
-        self.are_ranges_useless |= is_long_pause && self.running() == 0;
+            self.paused_until.is_some_and(|until| until > now + self.max_retry_after());
+        self.are_ranges_useless |= is_long_pause && self.running_requests() == 0;
         let mut wanted = Vec::new();
         for (reader, interest) in &self.interests {
             let behind_clients = if interest.is_background { self.window } else { 0 };
-            let missing = ahead(&interest.slices, self.window)
+            let missing = limit_to_window(&interest.slices, self.window)
                 .filter(|index| self.state(*index) == SliceState::Missing);
             wanted.extend(missing.map(|index| {
                 (index - interest.slices.start + behind_clients, index, *reader, interest.is_whole)
@@ -246,11 +247,11 @@ impl SliceSchedule {
             }
             let is_streamed = next == Some(index) && self.is_streaming();
             let has_place = if distance == 0 && !is_streamed {
-                self.ranges == 0 || self.running() < self.limit.ceiling()
+                self.ranges == 0 || self.running_requests() < self.limit.ceiling()
             } else if distance == 0 && self.begins_ahead_of_stream(reader, index) {
-                self.running() < self.limit.ceiling()
+                self.running_requests() < self.limit.ceiling()
             } else {
-                self.running() < self.limit.current().min(most_ahead)
+                self.running_requests() < self.limit.current().min(most_ahead)
             };
             if has_place && self.paused_until.is_none_or(|until| until <= now) {
                 self.begin_request(index);
@@ -268,16 +269,16 @@ impl SliceSchedule {
     }
 
     /// Returns the longest `Retry-After` worth waiting for. Beyond it, readers are better served by giving up on range requests.
-    fn longest_pause(&self) -> Duration {
+    fn max_retry_after(&self) -> Duration {
         let Some(stream) = &self.stream else {
-            return if self.has_begun { MAX_PAUSE_UNDER_WAY } else { MAX_IDLE_PAUSE };
+            return if self.has_begun { MAX_RETRY_AFTER_ACTIVE } else { MAX_RETRY_AFTER_IDLE };
         };
         // The stream has to read up to their place first.
         let place =
             self.interests.values().map(|interest| interest.slices.start).max().unwrap_or(0);
         let behind = u32::try_from(place.saturating_sub(stream.next)).unwrap_or(u32::MAX);
         let time_per_slice = self.times.last().copied().unwrap_or_default();
-        time_per_slice.saturating_mul(behind).clamp(MAX_IDLE_PAUSE, MAX_PAUSE_UNDER_WAY)
+        time_per_slice.saturating_mul(behind).clamp(MAX_RETRY_AFTER_IDLE, MAX_RETRY_AFTER_ACTIVE)
     }
 
     /// Records the start of a range request for slice `index`.
@@ -305,7 +306,7 @@ impl SliceSchedule {
 
     /// Records a failed slice request and decides whether to retry. Call it after [`Self::end_request`].
     pub(crate) fn fail(&mut self, index: u64, failure: SliceFailure, now: Instant) {
-        let running = self.running();
+        let running = self.running_requests();
         let is_retried = match failure {
             SliceFailure::Overloaded(pause) if self.outage_until.is_none_or(|end| now < end) => {
                 self.outage_until.get_or_insert(now + pause);
@@ -318,7 +319,7 @@ impl SliceSchedule {
                 self.refusals += u32::from(running == 0);
                 if let Some(stream) = &mut self.stream {
                     // It would take one of the few places, unless no other request gets one for long.
-                    stream.is_reserve &= pause > MAX_IDLE_PAUSE;
+                    stream.is_reserve &= pause > MAX_RETRY_AFTER_IDLE;
                 }
                 self.was_throttled = true;
                 let is_retried = running > 0 || self.refusals < MAX_REFUSALS;
@@ -329,7 +330,7 @@ impl SliceSchedule {
             SliceFailure::Unavailable
                 if self.has_begun && self.count_failure(index) <= MAX_RETRIES =>
             {
-                self.paused_until = self.paused_until.max(Some(now + RETRY_PAUSE));
+                self.paused_until = self.paused_until.max(Some(now + RETRY_DELAY));
                 true
             }
             _ => {
@@ -351,7 +352,7 @@ impl SliceSchedule {
     }
 
     /// Decides whether the whole-body response reads another slice, waits or ends. Marks a chosen slice as arriving.
-    pub(crate) fn stream_turn(&mut self) -> StreamTurn {
+    pub(crate) fn next_stream_turn(&mut self) -> StreamTurn {
         let Some(Stream { next, is_reserve }) = self.stream else { return StreamTurn::End };
         let is_overtaken = !self.is_streaming();
         let is_open = |index: &u64| self.state(*index) != SliceState::Complete;
@@ -364,8 +365,10 @@ impl SliceSchedule {
         {
             return StreamTurn::End;
         }
-        let wanted =
-            self.interests.values().flat_map(|interest| ahead(&interest.slices, self.window));
+        let wanted = self
+            .interests
+            .values()
+            .flat_map(|interest| limit_to_window(&interest.slices, self.window));
         let mut free =
             wanted.filter(|index| is_open(index) && self.state(*index) != SliceState::Arriving);
         let taken = if self.are_ranges_useless {
@@ -388,13 +391,13 @@ impl SliceSchedule {
 
     /// Returns the number of origin requests in progress: all range requests, plus the whole-body response if it is still delivering
     /// slices.
-    pub(crate) fn running(&self) -> usize {
+    pub(crate) fn running_requests(&self) -> usize {
         self.ranges + usize::from(self.is_streaming() || self.is_stream_receiving())
     }
 
     /// Returns the number of requests that count against the node-wide concurrency limit. Excludes a whole-body response that is paused,
     /// for example for a slow client.
-    pub(crate) fn active(&self) -> usize {
+    pub(crate) fn active_requests(&self) -> usize {
         self.ranges + usize::from(self.is_stream_receiving())
     }
 
@@ -420,13 +423,13 @@ impl SliceSchedule {
     }
 
     /// The number of concurrent requests that the origin tolerates. `None` if it has not throttled any.
-    pub(crate) fn accepted(&self) -> Option<usize> {
+    pub(crate) fn tolerated_concurrency(&self) -> Option<usize> {
         self.was_throttled.then(|| self.limit.ceiling())
     }
 
     /// Records the download time of a full-length slice, for detecting unusually slow slices.
-    pub(crate) fn note_time(&mut self, time: Duration) {
-        if self.times.len() == TIMED_SLICES {
+    pub(crate) fn record_slice_time(&mut self, time: Duration) {
+        if self.times.len() == SLICE_TIME_SAMPLES {
             self.times.remove(0);
         }
         self.times.push(time);
@@ -440,7 +443,7 @@ impl SliceSchedule {
         let has_place = !self.was_throttled && self.limit.ceiling() > 1;
         has_place
             && !self.are_ranges_useless
-            && elapsed >= median.mul_f64(1.5).max(*median + MIN_DELAY)
+            && elapsed >= median.mul_f64(1.5).max(*median + MIN_STRAGGLER_LAG)
             // It has less than half the usual speed.
             && share * 2.0 < elapsed.div_duration_f64(*median)
             && share < 0.9
@@ -448,7 +451,7 @@ impl SliceSchedule {
 }
 
 /// Truncates the range `slices` to at most `window` slices.
-fn ahead(slices: &Range<u64>, window: u64) -> Range<u64> {
+fn limit_to_window(slices: &Range<u64>, window: u64) -> Range<u64> {
     slices.start..slices.end.min(slices.start.saturating_add(window))
 }
 

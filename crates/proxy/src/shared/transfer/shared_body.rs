@@ -13,7 +13,7 @@ use crate::logged::LoggedResult as _;
 use crate::store::responses::ResponseStore;
 
 /// The distance in bytes beyond which a new request is faster than waiting for an arriving body.
-const FAR_BYTES: u64 = 16 << 20;
+const FAR_AHEAD_BYTES: u64 = 16 << 20;
 
 /// The body of a response, or one slice of it, while it arrives.
 #[derive(Debug)]
@@ -58,36 +58,36 @@ impl SharedBody {
 
     /// Returns a guard that holds the buffered bytes and all future bytes in memory for a later reader. The buffer is unbounded, so the
     /// caller must limit the body's length.
-    pub(crate) fn keep(&self) -> KeptBytes {
+    pub(crate) fn retain_bytes(&self) -> KeptBytes {
         self.arrival.keep()
     }
 
-    pub(crate) fn arrived(&self) -> u64 {
+    pub(crate) fn received_bytes(&self) -> u64 {
         self.arrival.arrived()
     }
 
     /// Whether offset `at` is so far beyond the received bytes that a separate request would be faster than waiting.
-    pub(crate) fn is_far(&self, at: u64) -> bool {
-        at > self.arrived().saturating_add(FAR_BYTES)
+    pub(crate) fn is_far_ahead(&self, at: u64) -> bool {
+        at > self.received_bytes().saturating_add(FAR_AHEAD_BYTES)
     }
 
     /// Whether the transfer has ended, either completely or with an error.
     pub(crate) fn has_ended(&self) -> bool {
-        self.arrival.has_ended() || self.len == Some(self.arrived())
+        self.arrival.has_ended() || self.len == Some(self.received_bytes())
     }
 
     /// Whether the attempt to store the body has ended. Later requests then look in the cache.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn has_store_ended(&self) -> bool {
         self.arrival.outcome().is_some()
     }
 
     /// Marks the body as invalid because the origin sent wrong or too many bytes. Call it before readers see the failure.
-    pub(crate) fn refuse(&self) {
+    pub(crate) fn mark_invalid(&self) {
         self.is_refused.store(true, Ordering::Release);
     }
 
     /// Whether the body was marked invalid, so that readers must fail instead of resuming from the origin.
-    pub(crate) fn is_refused(&self) -> bool {
+    pub(crate) fn is_invalid(&self) -> bool {
         self.is_refused.load(Ordering::Acquire)
     }
 
@@ -101,14 +101,14 @@ impl SharedBody {
     }
 
     /// Waits for the cache write to end, and returns whether the body was stored.
-    pub(crate) async fn is_stored(&self) -> bool {
+    pub(crate) async fn wait_until_stored(&self) -> bool {
         self.store.hurry();
         self.arrival.is_stored().await
     }
 
     /// Waits until the body is stored, then opens it. Returns `None` if it was not stored or has been replaced.
-    pub(crate) async fn object(&self) -> Option<Object> {
-        if !self.is_stored().await {
+    pub(crate) async fn open_when_stored(&self) -> Option<Object> {
+        if !self.wait_until_stored().await {
             return None;
         }
         // Another response may have taken the place of this one since, or a 304 may have given it a newer head.
@@ -121,7 +121,7 @@ impl SharedBody {
             .ok_or_log("a body that was just stored cannot be opened")??;
         let is_this = entry.head.times().received == self.head.times().received
             && entry.head.headers().get(ETAG) == self.head.headers().get(ETAG)
-            && entry.object.len() == self.arrived();
+            && entry.object.len() == self.received_bytes();
         is_this.then_some(entry.object)
     }
 }

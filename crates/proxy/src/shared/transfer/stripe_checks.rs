@@ -64,7 +64,11 @@ impl CheckProgress {
 }
 
 impl StripeChecks {
-    pub(crate) fn of(&self, key: &str, version: &impl Hash) -> watch::Sender<CheckProgress> {
+    pub(crate) fn get_or_create(
+        &self,
+        key: &str,
+        version: &impl Hash,
+    ) -> watch::Sender<CheckProgress> {
         let table = self.0.lock();
         if let Some((known, _)) = table.get((key, version)) {
             table.insert(key, known.clone());

@@ -26,7 +26,7 @@ pub(crate) fn attributes(bytes: &[u8]) -> bool {
     assert!(attributes::is_response(bytes));
     match described {
         DecodedAttributes::Response(head, slices) => {
-            let written = attributes::of_response(&head, slices);
+            let written = attributes::encode_response(&head, slices);
             assert!(written.len() <= bytes.len(), "a head has grown");
             let Some(DecodedAttributes::Response(again, slices_again)) =
                 attributes::decode(written)
@@ -65,16 +65,20 @@ fn serve(head: &Stored) {
         }
         head.make_conditional(&Method::GET, &mut fields.clone());
         head.make_partial(&(5..10), &mut fields.clone());
-        variants::name_by_coding(&mut head.selecting(), head);
+        variants::use_response_coding(&mut head.selecting(), head);
     }
 }
 
 fn select(list: &VariantList) {
     let [one, other, _] = requests();
-    assert!(list.are_same(&one, &one));
+    assert!(list.select_same_variant(&one, &one));
     for vary in &list.sets {
-        let keys = [&one, &other].map(|request| list.key("key", request, &variants::joined(vary)));
+        let keys = [&one, &other]
+            .map(|request| list.key("key", request, &variants::join_vary_lines(vary)));
         assert!(keys.iter().flatten().all(|key| key.starts_with("key#") && key.len() == 53));
-        assert!(keys[0] == keys[1] || !list.are_same(&one, &other), "two keys for one variant");
+        assert!(
+            keys[0] == keys[1] || !list.select_same_variant(&one, &other),
+            "two keys for one variant"
+        );
     }
 }

@@ -12,14 +12,14 @@ use straightway_caching::{Stored, Times};
 use straightway_testing::{flip_on_disk, offset_of, random_bytes};
 use tempfile::TempDir;
 
-use crate::request::mirrored::IMPORTED;
+use crate::request::mirrored::IMPORTED_HEADER;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{Route, RouteSettings};
 use crate::store::attributes::SliceLayout;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::{ResponseStore, now};
 use crate::store::stored_response::SlicedBody;
-use crate::store::verified::{covers, with};
+use crate::store::verified::{is_slice_verified, rebuild_head};
 
 const SLICE_BYTES: usize = 128 << 10;
 const SLICES: u64 = 4;
@@ -72,8 +72,8 @@ impl Member {
     }
 
     fn upload(&self, upload: u64) -> ResponseUpload<'_> {
-        let mark = (IMPORTED, HeaderValue::from_static("1"));
-        let head = with(self.request.policy(), &self.head(), Some(mark));
+        let mark = (IMPORTED_HEADER, HeaderValue::from_static("1"));
+        let head = rebuild_head(self.request.policy(), &self.head(), Some(mark));
         ResponseUpload::striped(&self.store, &self.request, head, (slices(upload), LEN))
     }
 
@@ -110,7 +110,7 @@ impl Member {
     async fn store_head(&self, slices: SliceLayout) -> SlicedBody {
         let head = self.head();
         let entry = self.store.store_head(&self.request, &head, slices, || false).await;
-        entry.unwrap().unwrap().sliced().unwrap()
+        entry.unwrap().unwrap().sliced_body().unwrap()
     }
 
     async fn damage(&self, upload: u64, index: u64) -> std::fs::File {
@@ -121,12 +121,13 @@ impl Member {
 
     /// For each slice under the head, the upload whose bytes it has. 0: it is missing, unreadable or not verified.
     async fn sources(&self) -> Vec<u64> {
-        let body = self.store.reopen(self.request.key()).await.unwrap().unwrap().sliced().unwrap();
+        let body =
+            self.store.reopen(self.request.key()).await.unwrap().unwrap().sliced_body().unwrap();
         let mut sources = Vec::new();
         for index in 0..SLICES {
-            let slice = self.store.reopen(&body.key(index)).await.unwrap_or_default();
-            let stored = match slice.filter(|slice| covers(&body, &slice.object)) {
-                Some(slice) => self.store.bytes_of(slice).collect::<Vec<_>>().await.concat(),
+            let slice = self.store.reopen(&body.slice_key(index)).await.unwrap_or_default();
+            let stored = match slice.filter(|slice| is_slice_verified(&body, &slice.object)) {
+                Some(slice) => self.store.stream_body(slice).collect::<Vec<_>>().await.concat(),
                 None => Vec::new(),
             };
             sources.push((1..=2).find(|upload| bytes(*upload, index) == stored).unwrap_or(0));
@@ -277,7 +278,7 @@ async fn a_fill_that_gives_up_leaves_the_kept_body_that_an_import_is_adding_to()
     imported.unwrap();
     assert_eq!(member.sources().await, [2, 2, 0, 0]);
     let stored = member.store.head_of(&fetched).await.unwrap().unwrap();
-    assert!(stored.head.headers().contains_key(IMPORTED));
+    assert!(stored.head.headers().contains_key(IMPORTED_HEADER));
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::version::FileVersion;
 
 /// Maximum number of bytes that are read at once.
-const PIECE_BYTES: u64 = 256 * 1024;
+const CHUNK_BYTES: u64 = 256 * 1024;
 
 /// A response body that streams a local file or holds a short error message.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl FileBody {
         Ok(Self { left, next, source: Some(Arc::new(source)), reading: None })
     }
 
-    pub(super) fn of_text(text: &'static str) -> Self {
+    pub(super) fn from_text(text: &'static str) -> Self {
         Self { left: text.len() as u64, next: Some(text.into()), ..Self::default() }
     }
 }
@@ -53,11 +53,13 @@ impl FileCursor {
     /// Reads the next chunk. The final read fails if the file has changed since it was opened, because the chunks could mix different
     /// versions.
     fn read(&self, left: u64) -> io::Result<Bytes> {
-        let len = left.min(PIECE_BYTES);
+        let len = left.min(CHUNK_BYTES);
         let mut piece = Vec::with_capacity(usize::try_from(len).unwrap_or_default());
         (&self.file).take(len).read_to_end(&mut piece)?;
         let is_whole = piece.len() as u64 == len;
-        if !is_whole || len == left && FileVersion::of(&self.file.metadata()?)? != self.version {
+        if !is_whole
+            || len == left && FileVersion::from_metadata(&self.file.metadata()?)? != self.version
+        {
             return Err(io::Error::other("the file was changed while it was read"));
         }
         Ok(piece.into())

@@ -17,7 +17,7 @@ pub(super) use body::FileBody;
 
 use super::error::OriginError;
 use crate::media_type;
-use crate::ranges::{content_range, unsatisfied_range, value};
+use crate::ranges::{content_range, to_header_value, unsatisfied_range};
 use crate::read_plan::ReadPlan;
 use open::{OpenedFile, open};
 
@@ -41,7 +41,8 @@ pub(super) async fn answer(
         }
     }
     if method != Method::GET && method != Method::HEAD {
-        let mut response = refusal(StatusCode::METHOD_NOT_ALLOWED, "Files can only be read.\n");
+        let mut response =
+            error_response(StatusCode::METHOD_NOT_ALLOWED, "Files can only be read.\n");
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return Ok(response);
     }
@@ -56,7 +57,8 @@ pub(super) async fn answer(
             }
             return answer;
         }
-        let mut response = refusal(StatusCode::NOT_FOUND, "There is no file under this path.\n");
+        let mut response =
+            error_response(StatusCode::NOT_FOUND, "There is no file under this path.\n");
         if method == Method::HEAD {
             *response.body_mut() = FileBody::default();
         }
@@ -66,8 +68,8 @@ pub(super) async fn answer(
     answer.map_err(|error| OriginError::Unreachable(error.into()))
 }
 
-fn refusal(status: StatusCode, text: &'static str) -> Response<FileBody> {
-    let mut response = Response::new(FileBody::of_text(text));
+fn error_response(status: StatusCode, text: &'static str) -> Response<FileBody> {
+    let mut response = Response::new(FileBody::from_text(text));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
@@ -102,8 +104,9 @@ fn respond(
         fields.insert(CONTENT_LENGTH, 0.into());
         return Ok(response);
     }
-    fields.insert(LAST_MODIFIED, value(conditional::format_date(current.last_modified_ms)));
-    fields.insert(ETAG, value(etag));
+    fields
+        .insert(LAST_MODIFIED, to_header_value(conditional::format_date(current.last_modified_ms)));
+    fields.insert(ETAG, to_header_value(etag));
     if status == StatusCode::NOT_MODIFIED || status == StatusCode::PRECONDITION_FAILED {
         return Ok(response);
     }

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use super::version::FileVersion;
 
 /// The file for a path that ends with a slash.
-const INDEX: &str = "index.html";
+const INDEX_FILE: &str = "index.html";
 
 /// A file to be sent.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct OpenedFile {
 pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> {
     // First, so that a folder that is not mounted does not look like an empty one.
     let folder = folder.canonicalize()?;
-    let Some(relative) = relative(path) else { return Ok(None) };
+    let Some(relative) = to_relative_path(path) else { return Ok(None) };
     let found = folder.join(&relative).canonicalize().and_then(|real| {
         let inside = real.strip_prefix(&folder).map_err(|_| io::ErrorKind::NotFound)?;
         let file = open_below(&folder, inside)?;
@@ -33,7 +33,7 @@ pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> 
             return Err(io::ErrorKind::IsADirectory.into());
         }
         Ok(OpenedFile {
-            version: FileVersion::of(&metadata)?,
+            version: FileVersion::from_metadata(&metadata)?,
             file,
             name: relative.to_string_lossy().into_owned(),
         })
@@ -46,7 +46,7 @@ pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> 
 }
 
 /// Converts a request path into a relative file path. Returns `None` if the path is invalid or could escape the folder.
-fn relative(path: &str) -> Option<PathBuf> {
+fn to_relative_path(path: &str) -> Option<PathBuf> {
     // The whole path at once, because npm asks for `/@scope%2fname`.
     let path = percent_decode_str(path).decode_utf8().ok()?;
     let path = path.strip_prefix('/')?;
@@ -60,7 +60,7 @@ fn relative(path: &str) -> Option<PathBuf> {
         }
     }
     if path.is_empty() || path.ends_with('/') {
-        relative.push(INDEX);
+        relative.push(INDEX_FILE);
     }
     Some(relative)
 }
@@ -128,7 +128,7 @@ mod tests {
             ("/%2Fetc", None),
             ("/%FF", None),
         ] {
-            assert_eq!(relative(path), expected.map(PathBuf::from), "{path}");
+            assert_eq!(to_relative_path(path), expected.map(PathBuf::from), "{path}");
         }
     }
 }

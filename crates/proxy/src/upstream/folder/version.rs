@@ -3,7 +3,7 @@ use std::fs::Metadata;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The assumed resolution of file modification times. Two writes within this interval may get the same timestamp.
-const RESOLUTION: Duration = Duration::from_secs(2);
+const MTIME_RESOLUTION: Duration = Duration::from_secs(2);
 
 /// The length and modification time that identify a version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,14 +14,14 @@ pub(super) struct FileVersion {
 }
 
 impl FileVersion {
-    pub(super) fn of(metadata: &Metadata) -> std::io::Result<Self> {
+    pub(super) fn from_metadata(metadata: &Metadata) -> std::io::Result<Self> {
         let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(Self { len: metadata.len(), modified })
     }
 
     /// Returns the file's `ETag`. It is weak if the file was modified so recently that another write could get the same timestamp.
     pub(super) fn etag(self, now: Duration) -> String {
-        let mark = if now < self.modified + RESOLUTION { "W/" } else { "" };
+        let mark = if now < self.modified + MTIME_RESOLUTION { "W/" } else { "" };
         format!("{mark}\"{:x}-{:x}\"", self.len, self.modified.as_nanos())
     }
 }

@@ -124,7 +124,7 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
 
 #[tokio::test]
 async fn streams_and_long_polls_leave_room_for_other_requests() -> Result {
-    let limit = crate::upstream::pool::MAX_STARTING;
+    let limit = crate::upstream::pool::MAX_STARTING_REQUESTS;
     let stream = answer("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n");
     let mut scripts = vec![vec![stream, MockAction::Hang]; limit];
     scripts.extend(vec![vec![MockAction::Hang]; limit]);

@@ -11,7 +11,7 @@ use tokio::time::{advance, sleep};
 
 use super::commit::Commit;
 use super::service::{CommitPins, PinError};
-use super::table::{LIFETIME_MS, MAX_PINS_OF_ADDRESS, PinName, PinTable};
+use super::table::{LIFETIME_MS, MAX_PINS_PER_ADDRESS, PinName, PinTable};
 use crate::origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 
 const MEMBERS: u64 = 4;
@@ -166,10 +166,10 @@ fn an_address_with_too_many_pins_keeps_them_and_harms_no_other() {
         table.offer(&name, &commit(1), now_ms);
         table.get(&name, now_ms).is_some()
     };
-    assert!((0..MAX_PINS_OF_ADDRESS).all(|number| is_taken(1, number, 0)));
-    assert!(!is_taken(1, MAX_PINS_OF_ADDRESS, 0));
+    assert!((0..MAX_PINS_PER_ADDRESS).all(|number| is_taken(1, number, 0)));
+    assert!(!is_taken(1, MAX_PINS_PER_ADDRESS, 0));
     assert!(is_taken(1, 0, 0) && is_taken(2, 0, 0));
-    assert!(is_taken(1, MAX_PINS_OF_ADDRESS, LIFETIME_MS));
+    assert!(is_taken(1, MAX_PINS_PER_ADDRESS, LIFETIME_MS));
 }
 
 #[test]

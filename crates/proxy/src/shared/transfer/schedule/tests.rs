@@ -10,7 +10,7 @@ fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
     if let Some(is_reserve) = stream {
         schedule.begin_stream();
         schedule.stream = Some(Stream { next: 0, is_reserve });
-        assert_eq!(schedule.stream_turn(), StreamTurn::Take(0));
+        assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(0));
     }
     schedule
 }
@@ -46,7 +46,7 @@ fn a_slice_that_the_stream_has_reached_is_not_requested() {
     schedule.set(0, SliceState::Complete);
     schedule.interests.insert(3, ReaderInterest::new(1..2, false));
     assert!(requested(&mut schedule, Instant::now()).is_empty());
-    assert_eq!(schedule.stream_turn(), StreamTurn::Take(1));
+    assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(1));
 }
 
 #[test]
@@ -55,19 +55,19 @@ fn the_stream_goes_on_alone_up_to_the_end_of_the_window() {
     for index in 1..8 {
         assert!(requested(&mut schedule, Instant::now()).is_empty());
         schedule.set(index - 1, SliceState::Complete);
-        assert_eq!(schedule.stream_turn(), StreamTurn::Take(index));
+        assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(index));
     }
-    assert_eq!(schedule.stream_turn(), StreamTurn::Wait);
+    assert_eq!(schedule.next_stream_turn(), StreamTurn::Wait);
 }
 
 #[test]
 fn the_stream_gives_way_only_to_a_range_that_has_arrived() {
     let mut schedule = reading(&[0..9, 0..9], Some(false));
     schedule.begin_request(1);
-    assert_eq!(schedule.stream_turn(), StreamTurn::Take(1));
+    assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(1));
     assert!(!schedule.claim(1));
     assert!(schedule.claim(2));
-    assert_eq!(schedule.stream_turn(), StreamTurn::End);
+    assert_eq!(schedule.next_stream_turn(), StreamTurn::End);
 }
 
 #[test]
@@ -75,12 +75,12 @@ fn a_stream_in_reserve_takes_over_from_a_range_of_another_version() {
     let mut schedule = reading(&[0..9, 0..9], Some(true));
     let now = Instant::now();
     schedule.claim(1);
-    assert_eq!(schedule.stream_turn(), StreamTurn::Wait);
+    assert_eq!(schedule.next_stream_turn(), StreamTurn::Wait);
     schedule.begin_request(2);
     schedule.end_request();
     schedule.fail(2, SliceFailure::OtherVersion, now);
     assert!(requested(&mut schedule, now).is_empty());
-    assert_eq!(schedule.stream_turn(), StreamTurn::Take(2));
+    assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(2));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_long_pause_is_bridged_by_the_stream_or_else_waited_out() {
         schedule.fail(2, SliceFailure::Throttled(pause), now);
         assert!(requested(&mut schedule, now).is_empty());
         match stream {
-            Some(_) => assert_eq!(schedule.stream_turn(), StreamTurn::Take(2)),
+            Some(_) => assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(2)),
             None => assert_eq!(requested(&mut schedule, now + pause), [2]),
         }
     }
@@ -120,8 +120,8 @@ fn a_long_pause_is_bridged_by_the_stream_or_else_waited_out() {
 #[test]
 fn a_pause_is_waited_out_if_the_stream_would_need_longer_to_catch_up() {
     let mut schedule = reading(&[0..99, 20..99], Some(true));
-    schedule.note_time(Duration::from_secs(2));
-    assert_eq!(schedule.longest_pause(), Duration::from_secs(38));
+    schedule.record_slice_time(Duration::from_secs(2));
+    assert_eq!(schedule.max_retry_after(), Duration::from_secs(38));
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn only_a_503_that_comes_again_lowers_the_number_of_requests() {
             schedule.end_request();
             schedule.fail(index, SliceFailure::Overloaded(pause), now);
         }
-        assert_eq!(schedule.accepted(), accepted);
+        assert_eq!(schedule.tolerated_concurrency(), accepted);
         now += pause;
     }
 }
@@ -143,9 +143,9 @@ fn only_a_503_that_comes_again_lowers_the_number_of_requests() {
 #[test]
 fn a_stream_that_waits_for_its_client_takes_no_place_from_other_fills() {
     let mut schedule = reading(&[0..9, 0..9], Some(true));
-    assert_eq!(schedule.active(), 1);
+    assert_eq!(schedule.active_requests(), 1);
     schedule.set(0, SliceState::Complete);
-    assert_eq!((schedule.running(), schedule.active()), (1, 0));
+    assert_eq!((schedule.running_requests(), schedule.active_requests()), (1, 0));
 }
 
 #[test]
@@ -157,9 +157,9 @@ fn a_failed_request_is_repeated_a_few_times() {
         assert_eq!(requested(&mut schedule, now), [1]);
         schedule.end_request();
         schedule.fail(1, SliceFailure::Unavailable, now);
-        now += RETRY_PAUSE;
+        now += RETRY_DELAY;
     }
-    assert_eq!(schedule.known(1), Some(SliceState::Failed));
+    assert_eq!(schedule.known_state(1), Some(SliceState::Failed));
 }
 
 #[test]
@@ -168,11 +168,11 @@ fn the_background_passes_stored_slices_and_ends_at_a_failure() {
     schedule
         .interests
         .insert(0, ReaderInterest { is_background: true, ..ReaderInterest::new(0..50, true) });
-    schedule.survey(|index| index < 30);
+    schedule.scan_stored_slices(|index| index < 30);
     assert_eq!(requested(&mut schedule, Instant::now()), [30, 31]);
     schedule.end_request();
     schedule.fail(31, SliceFailure::Unavailable, Instant::now());
-    schedule.survey(|_| false);
+    schedule.scan_stored_slices(|_| false);
     assert!(schedule.interests.is_empty());
 }
 
@@ -181,7 +181,7 @@ fn only_a_slice_far_behind_the_usual_speed_is_a_straggler() {
     let mut schedule = SliceSchedule::new(4, 8);
     let seconds = Duration::from_secs;
     assert!(!schedule.is_straggler(seconds(100), 0.0));
-    schedule.note_time(seconds(2));
+    schedule.record_slice_time(seconds(2));
     assert!(!schedule.is_straggler(seconds(2), 0.0));
     assert!(!schedule.is_straggler(seconds(3), 0.8));
     assert!(schedule.is_straggler(seconds(3), 0.3));
