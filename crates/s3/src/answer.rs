@@ -6,7 +6,7 @@ use reqsign_core::time::Timestamp;
 use crate::error::{ErrorCode, S3Error};
 use crate::listing::{ListRequest, token_after};
 use crate::pager::{ListEntry, Page};
-use crate::query::IN_PATH;
+use crate::query::PATH_ENCODE_SET;
 use crate::xml::{NAMESPACE, XmlDocument};
 
 /// The region reported for every bucket. Signatures for any region are accepted.
@@ -74,11 +74,11 @@ pub fn bucket_list<'a>(names: impl IntoIterator<Item = &'a str>) -> Response<Str
 pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response<String> {
     let mut xml = XmlDocument::new("ListBucketResult", NAMESPACE);
     xml.field("Name", bucket);
-    xml.field("Prefix", &spelled(request, &request.prefix));
-    write_position(&mut xml, request, page);
+    xml.field("Prefix", &encode_key(request, &request.prefix));
+    write_pagination(&mut xml, request, page);
     xml.field("MaxKeys", &request.max_keys.to_string());
     if let Some(delimiter) = &request.delimiter {
-        xml.field("Delimiter", &spelled(request, delimiter));
+        xml.field("Delimiter", &encode_key(request, delimiter));
     }
     if request.encodes_keys {
         xml.field("EncodingType", "url");
@@ -88,8 +88,8 @@ pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response
     for (key, entry) in &page.entries {
         let ListEntry::File(info) = entry else { continue };
         xml.group("Contents", |xml| {
-            xml.field("Key", &spelled(request, key));
-            xml.field("LastModified", &date(info.modified_seconds));
+            xml.field("Key", &encode_key(request, key));
+            xml.field("LastModified", &format_date(info.modified_seconds));
             xml.field("ETag", &info.etag);
             xml.field("Size", &info.size_bytes.to_string());
             xml.field("StorageClass", "STANDARD");
@@ -97,24 +97,24 @@ pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response
     }
     for (prefix, entry) in &page.entries {
         if *entry == ListEntry::CommonPrefix {
-            xml.group("CommonPrefixes", |xml| xml.field("Prefix", &spelled(request, prefix)));
+            xml.group("CommonPrefixes", |xml| xml.field("Prefix", &encode_key(request, prefix)));
         }
     }
     xml.into_response()
 }
 
 /// Writes the pagination elements (markers or continuation tokens) for this page and the next.
-fn write_position(xml: &mut XmlDocument, request: &ListRequest, page: &Page) {
+fn write_pagination(xml: &mut XmlDocument, request: &ListRequest, page: &Page) {
     let last = page.entries.keys().next_back().filter(|_| page.is_truncated);
     if !request.is_v2 {
-        xml.field("Marker", &spelled(request, &request.start_after));
+        xml.field("Marker", &encode_key(request, &request.start_after));
         if let Some(last) = last {
-            xml.field("NextMarker", &spelled(request, last));
+            xml.field("NextMarker", &encode_key(request, last));
         }
         return;
     }
     if !request.start_after.is_empty() {
-        xml.field("StartAfter", &spelled(request, &request.start_after));
+        xml.field("StartAfter", &encode_key(request, &request.start_after));
     }
     if let Some(entry) = &request.continued_after {
         xml.field("ContinuationToken", &token_after(entry));
@@ -125,11 +125,15 @@ fn write_position(xml: &mut XmlDocument, request: &ListRequest, page: &Page) {
     xml.field("KeyCount", &page.entries.len().to_string());
 }
 
-fn spelled(request: &ListRequest, key: &str) -> String {
-    if request.encodes_keys { utf8_percent_encode(key, IN_PATH).collect() } else { key.to_owned() }
+fn encode_key(request: &ListRequest, key: &str) -> String {
+    if request.encodes_keys {
+        utf8_percent_encode(key, PATH_ENCODE_SET).collect()
+    } else {
+        key.to_owned()
+    }
 }
 
-fn date(seconds: i64) -> String {
+fn format_date(seconds: i64) -> String {
     let Ok(time) = Timestamp::from_second(seconds) else { return EPOCH.to_owned() };
     time.format_rfc3339_zulu().replace('Z', ".000Z")
 }

@@ -4,10 +4,10 @@
 //! revision is written as `%2F` in the key. So no model's folder begins with that of another one.
 use percent_encoding::utf8_percent_encode;
 
-use crate::query::{IN_PATH, IN_SEGMENT, decoded};
+use crate::query::{PATH_ENCODE_SET, SEGMENT_ENCODE_SET, decode};
 
 /// The kinds of repositories besides models.
-const KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
+const REPOSITORY_KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 
 /// The key prefix for one model revision: `[datasets/]ORG/MODEL[@REVISION]/`. Folders sort in S3 key order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,9 @@ impl ModelFolder {
     /// Creates the folder `REPOSITORY[@REVISION]/`. Returns `None` if the names cannot be expressed as an S3 key.
     pub fn new(repository: &str, revision: Option<&str>) -> Option<Self> {
         let text = match revision {
-            Some(name) => format!("{repository}@{}/", utf8_percent_encode(name, IN_SEGMENT)),
+            Some(name) => {
+                format!("{repository}@{}/", utf8_percent_encode(name, SEGMENT_ENCODE_SET))
+            }
             None => format!("{repository}/"),
         };
         let (folder, _) = Self::split(&text)?;
@@ -62,24 +64,25 @@ impl ModelFolder {
 
     /// Returns the revision, percent-encoded as a single URL path segment.
     pub fn encoded_revision(&self) -> String {
-        utf8_percent_encode(&self.revision, IN_SEGMENT).collect()
+        utf8_percent_encode(&self.revision, SEGMENT_ENCODE_SET).collect()
     }
 
     /// Returns the percent-encoded hub path `REPOSITORY/resolve/REVISION/FILE`, relative to the mirror. An empty `file` gives the folder's
     /// path.
     pub fn hub_path(&self, file: &str) -> String {
-        let file = utf8_percent_encode(file, IN_PATH);
+        let file = utf8_percent_encode(file, PATH_ENCODE_SET);
         format!("{}/resolve/{}/{file}", self.repository, self.encoded_revision())
     }
 
     /// Splits `text` into its leading model folder and the remainder.
     fn split(text: &str) -> Option<(Self, &str)> {
-        let below_kind = KINDS.iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
+        let below_kind =
+            REPOSITORY_KINDS.iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
         let (owner, rest) = below_kind.split_once('/')?;
         let (name, rest) = rest.split_at(rest.find(['@', '/'])?);
         // These would lead to other endpoints of the hub than a file.
         let is_reserved = owner.eq_ignore_ascii_case("api") || name.strip_suffix(".git").is_some();
-        if is_reserved || !is_name(owner) || !is_name(name) {
+        if is_reserved || !is_valid_name(owner) || !is_valid_name(name) {
             return None;
         }
         let repository = text.strip_suffix(rest)?.to_owned();
@@ -95,7 +98,7 @@ impl ObjectKey {
     /// Parses a percent-decoded S3 key. Returns `None` if it is not a valid key for a model file.
     pub fn parse(key: &str) -> Option<Self> {
         let (folder, file) = ModelFolder::split(key)?;
-        is_path(file).then(|| Self { folder, file: file.to_owned() })
+        is_safe_path(file).then(|| Self { folder, file: file.to_owned() })
     }
 
     /// The model and its revision.
@@ -110,8 +113,8 @@ impl ObjectKey {
 
     /// Returns the file's percent-encoded hub path at `revision`, relative to the mirror.
     pub fn hub_path(&self, revision: &str) -> String {
-        let revision = utf8_percent_encode(revision, IN_SEGMENT);
-        let file = utf8_percent_encode(&self.file, IN_PATH);
+        let revision = utf8_percent_encode(revision, SEGMENT_ENCODE_SET);
+        let file = utf8_percent_encode(&self.file, PATH_ENCODE_SET);
         format!("{}/resolve/{revision}/{file}", self.folder.repository)
     }
 }
@@ -130,11 +133,11 @@ impl PrefixScope {
 
 /// Whether `path` is a safe relative path, without NUL bytes or empty, `.` or `..` segments. Backslashes also count as separators, because
 /// some servers and clients treat them that way.
-pub(crate) fn is_path(path: &str) -> bool {
+pub(crate) fn is_safe_path(path: &str) -> bool {
     !path.contains('\0') && path.split(['/', '\\']).all(|part| !matches!(part, "" | "." | ".."))
 }
 
-fn is_name(text: &str) -> bool {
+fn is_valid_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     !text.is_empty() && !text.starts_with(['.', '-']) && text.bytes().all(is_allowed)
 }
@@ -142,6 +145,6 @@ fn is_name(text: &str) -> bool {
 fn split_revision(text: &str) -> Option<(String, &str)> {
     let inner_slashes = if text.starts_with("refs/") { 2 } else { 0 };
     let (end, _) = text.match_indices('/').nth(inner_slashes)?;
-    let revision = decoded(&text[..end]).ok().filter(|revision| is_path(revision))?;
+    let revision = decode(&text[..end]).ok().filter(|revision| is_safe_path(revision))?;
     Some((revision, &text[end + 1..]))
 }

@@ -4,7 +4,7 @@ use percent_encoding::utf8_percent_encode;
 
 use crate::error::S3Error;
 use crate::key::{ModelFolder, PrefixScope};
-use crate::query::{IN_PATH, Query};
+use crate::query::{PATH_ENCODE_SET, Query};
 
 /// Maximum number of entries per page, as in S3.
 const MAX_KEYS: usize = 1000;
@@ -31,7 +31,7 @@ impl ListRequest {
 
     /// The prefix, percent-encoded for use in a URL path.
     pub fn encoded_prefix(&self) -> String {
-        utf8_percent_encode(&self.prefix, IN_PATH).collect()
+        utf8_percent_encode(&self.prefix, PATH_ENCODE_SET).collect()
     }
 
     /// Returns the model folder in which the previous page ended. `start-after` is ignored, because it does not come from a previous page.
@@ -43,7 +43,7 @@ impl ListRequest {
         }
     }
 
-    pub(crate) fn of(query: &Query) -> Result<Self, S3Error> {
+    pub(crate) fn from_query(query: &Query) -> Result<Self, S3Error> {
         let is_v2 = match query.non_empty("list-type") {
             None | Some("1") => false,
             Some("2") => true,

@@ -7,11 +7,11 @@ use crate::answer::BucketProbe;
 use crate::error::{ErrorCode, S3Error};
 use crate::key::ObjectKey;
 use crate::listing::ListRequest;
-use crate::query::{Query, decoded};
+use crate::query::{Query, decode};
 
 const MAX_KEY_BYTES: usize = 1024;
 /// Query parameters that are ordinary arguments. Even without a value, they are not treated as S3 sub-resources such as `?acl`.
-const ARGUMENTS: [&str; 11] = [
+const ORDINARY_PARAMETERS: [&str; 11] = [
     "continuation-token",
     "delimiter",
     "encoding-type",
@@ -25,7 +25,7 @@ const ARGUMENTS: [&str; 11] = [
     "versionId",
 ];
 /// The response headers that a client can override with a `response-NAME` query parameter.
-const OVERRIDES: [&str; 6] = [
+const OVERRIDABLE_HEADERS: [&str; 6] = [
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -63,8 +63,8 @@ impl Operation {
     /// Parses an HTTP request as an S3 operation. Rejects all writes and unsupported sub-resources, such as `?acl`.
     pub fn of(request: &Parts) -> Result<Self, S3Error> {
         check_method(&request.method)?;
-        let query = Query::of(&request.uri)?;
-        let path = decoded(request.uri.path())?;
+        let query = Query::from_uri(&request.uri)?;
+        let path = decode(request.uri.path())?;
         let path = path.strip_prefix('/').unwrap_or(&path);
         let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
         let bucket = bucket.to_owned();
@@ -73,11 +73,11 @@ impl Operation {
             ("", None) if request.method == Method::HEAD => {
                 Self::Probe(bucket, BucketProbe::Exists)
             }
-            ("", None) => Self::List(bucket, ListRequest::of(&query)?),
+            ("", None) => Self::List(bucket, ListRequest::from_query(&query)?),
             ("", Some("location")) => Self::Probe(bucket, BucketProbe::Location),
             ("", Some("versioning")) => Self::Probe(bucket, BucketProbe::Versioning),
             ("", Some("object-lock")) => Self::Probe(bucket, BucketProbe::ObjectLock),
-            (_, None) => Self::Read(bucket, ObjectRequest::of(key, &query, &request.headers)?),
+            (_, None) => Self::Read(bucket, ObjectRequest::parse(key, &query, &request.headers)?),
             (_, Some(name)) => {
                 let message = format!("the node has no ?{name}; it only lists and reads files");
                 return Err(S3Error::new(ErrorCode::NotImplemented, message));
@@ -87,7 +87,7 @@ impl Operation {
 }
 
 impl ObjectRequest {
-    fn of(key: &str, query: &Query, headers: &HeaderMap) -> Result<Self, S3Error> {
+    fn parse(key: &str, query: &Query, headers: &HeaderMap) -> Result<Self, S3Error> {
         if key.len() > MAX_KEY_BYTES {
             let message =
                 format!("the key is longer than the {MAX_KEY_BYTES} bytes that S3 allows");
@@ -100,7 +100,7 @@ impl ObjectRequest {
         Ok(Self {
             key: ObjectKey::parse(key),
             is_for_part: is_for_part(query, headers)?,
-            overrides: overrides(query)?,
+            overrides: parse_overrides(query)?,
         })
     }
 }
@@ -118,7 +118,7 @@ fn check_method(method: &Method) -> Result<(), S3Error> {
 /// so future sub-resources are detected too. Other unknown parameters, such as `x-id`, are ignored, as in S3.
 fn sub_resource(query: &Query) -> Option<&str> {
     let is_argument = |name: &str| {
-        ARGUMENTS.contains(&name)
+        ORDINARY_PARAMETERS.contains(&name)
             || ["response-", "x-", "X-"].iter().any(|start| name.starts_with(start))
     };
     let found = query
@@ -140,11 +140,11 @@ fn is_for_part(query: &Query, headers: &HeaderMap) -> Result<bool, S3Error> {
     Err(S3Error::new(code, "each file has only part 1; ask for that or for a range"))
 }
 
-fn overrides(query: &Query) -> Result<HeaderMap, S3Error> {
+fn parse_overrides(query: &Query) -> Result<HeaderMap, S3Error> {
     let mut headers = HeaderMap::new();
     for (parameter, value) in query.pairs().filter(|(_, value)| !value.is_empty()) {
         let Some(name) = parameter.strip_prefix("response-") else { continue };
-        let name = OVERRIDES.into_iter().find(|known| *known == name);
+        let name = OVERRIDABLE_HEADERS.into_iter().find(|known| *known == name);
         let Some((name, value)) = name.zip(HeaderValue::from_str(value).ok()) else {
             let message =
                 format!("{parameter} is unknown or has a control character; leave it out");

@@ -1,7 +1,7 @@
 //! [`Pager`]: makes one page of a listing, and asks only for the file lists that the page needs.
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::key::{ModelFolder, is_path};
+use crate::key::{ModelFolder, is_safe_path};
 use crate::listing::ListRequest;
 
 /// Builds one page of a listing. Call [`Self::add_file`] for the files of each [`Self::next_folder`], and then [`Self::finish`].
@@ -84,7 +84,7 @@ impl<'a> Pager<'a> {
     /// prefix, and invalid paths such as `../x`.
     pub fn add_file(&mut self, folder: &ModelFolder, path: &str, info: FileInfo) {
         let key = [folder.as_str(), path].concat();
-        if !is_path(path) || !key.starts_with(&self.request.prefix) {
+        if !is_safe_path(path) || !key.starts_with(&self.request.prefix) {
             return;
         }
         match self.request.common_prefix(&key) {

@@ -5,10 +5,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str};
 use crate::error::{ErrorCode, S3Error};
 
 /// The bytes that are escaped in one segment of a path.
-pub(crate) const IN_SEGMENT: &AsciiSet =
+pub(crate) const SEGMENT_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The bytes that are escaped in a path.
-pub(crate) const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
+pub(crate) const PATH_ENCODE_SET: &AsciiSet = &SEGMENT_ENCODE_SET.remove(b'/');
 const MAX_PARAMETERS: usize = 64;
 
 /// Decoded parameters, sorted by name.
@@ -16,7 +16,7 @@ pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
     /// Parses the query of a URI. Refuses a repeated name, because a signature does not cover the order of its values.
-    pub(crate) fn of(uri: &Uri) -> Result<Self, S3Error> {
+    pub(crate) fn from_uri(uri: &Uri) -> Result<Self, S3Error> {
         let mut pairs = Vec::new();
         for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             if pairs.len() == MAX_PARAMETERS {
@@ -26,7 +26,7 @@ impl Query {
             }
             let pair = pair.replace('+', " ");
             let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
-            pairs.push((decoded(name)?, decoded(value)?));
+            pairs.push((decode(name)?, decode(value)?));
         }
         pairs.sort_unstable();
         if pairs.windows(2).any(|two| two[0].0 == two[1].0) {
@@ -50,7 +50,7 @@ impl Query {
     }
 }
 
-pub(crate) fn decoded(text: &str) -> Result<String, S3Error> {
+pub(crate) fn decode(text: &str) -> Result<String, S3Error> {
     let message = "the URL has escapes that are not UTF-8; encode keys as UTF-8";
     let text = percent_decode_str(text).decode_utf8();
     text.map(String::from).map_err(|_| S3Error::new(ErrorCode::InvalidURI, message))

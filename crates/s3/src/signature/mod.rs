@@ -27,13 +27,17 @@ enum Version {
 impl<'a> Signature<'a> {
     /// Parses the signature from an unmodified request, without verifying it. Returns `None` for an anonymous request.
     pub fn of(request: &'a Parts) -> Result<Option<Self>, S3Error> {
-        let query = Query::of(&request.uri)?;
+        let query = Query::from_uri(&request.uri)?;
         let lines = request.headers.get_all(AUTHORIZATION).iter().count();
-        let version = match (lines, query.value(v4::PARAMETER), query.value(v2::PARAMETER)) {
+        let version = match (
+            lines,
+            query.value(v4::SIGNATURE_PARAMETER),
+            query.value(v2::SIGNATURE_PARAMETER),
+        ) {
             (0, None, None) => return Ok(None),
-            (1, None, None) => Version::V4(v4::SignatureV4::in_header(&request.headers)?),
-            (0, Some(_), None) => Version::V4(v4::SignatureV4::in_url(&query)?),
-            (0, None, Some(_)) => Version::V2(v2::SignatureV2::in_url(&query)?),
+            (1, None, None) => Version::V4(v4::SignatureV4::from_headers(&request.headers)?),
+            (0, Some(_), None) => Version::V4(v4::SignatureV4::from_query(&query)?),
+            (0, None, Some(_)) => Version::V2(v2::SignatureV2::from_query(&query)?),
             _ => return Err(S3Error::invalid_argument("the request has several logins; send one")),
         };
         Ok(Some(Self { request, query, version }))

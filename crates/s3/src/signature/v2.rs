@@ -5,16 +5,17 @@ use data_encoding::BASE64;
 use http::request::Parts;
 use ring::hmac;
 
-use super::fields::joined;
+use super::fields::join_header_values;
 use super::validity::Validity;
 use crate::error::{ErrorCode, S3Error};
 use crate::query::Query;
 
 /// The parameter with the signature.
-pub(super) const PARAMETER: &str = "Signature";
+pub(super) const SIGNATURE_PARAMETER: &str = "Signature";
 /// The supported query parameters that a version 2 signature covers, in addition to `response-*`. As in S3, a listing's `prefix` is not
 /// signed.
-const SIGNED: [&str; 5] = ["location", "object-lock", "partNumber", "versionId", "versioning"];
+const SIGNED_PARAMETERS: [&str; 5] =
+    ["location", "object-lock", "partNumber", "versionId", "versioning"];
 
 /// The parsed fields of a signature of version 2, not yet verified.
 pub(super) struct SignatureV2 {
@@ -24,13 +25,15 @@ pub(super) struct SignatureV2 {
 }
 
 impl SignatureV2 {
-    pub(super) fn in_url(query: &Query) -> Result<Self, S3Error> {
+    pub(super) fn from_query(query: &Query) -> Result<Self, S3Error> {
         let read = || {
             let expires = query.value("Expires")?.parse().ok()?;
             Some(Self {
                 key_id: query.value("AWSAccessKeyId")?.to_owned(),
                 validity: Validity::Url { signed: 0, expires },
-                tag: BASE64.decode(query.value(PARAMETER)?.as_bytes()).unwrap_or_default(),
+                tag: BASE64
+                    .decode(query.value(SIGNATURE_PARAMETER)?.as_bytes())
+                    .unwrap_or_default(),
             })
         };
         let message = "the signed URL lacks AWSAccessKeyId or Expires; quote it in the shell";
@@ -47,7 +50,7 @@ fn string_to_sign(request: &Parts, query: &Query) -> String {
     // botocore moves the signed headers into the query.
     let field = |name: &str| {
         let in_query = query.value(name).map(String::from);
-        in_query.or_else(|| joined(&request.headers, name)).unwrap_or_default()
+        in_query.or_else(|| join_header_values(&request.headers, name)).unwrap_or_default()
     };
     let mut text = format!("{}\n", request.method);
     for name in ["content-md5", "content-type", "Expires"] {
@@ -68,7 +71,7 @@ fn string_to_sign(request: &Parts, query: &Query) -> String {
     }
     let mut separator = "?";
     for (name, value) in query.pairs() {
-        if SIGNED.contains(&name) || name.starts_with("response-") {
+        if SIGNED_PARAMETERS.contains(&name) || name.starts_with("response-") {
             text.extend([separator, name, if value.is_empty() { "" } else { "=" }, value]);
             separator = "&";
         }

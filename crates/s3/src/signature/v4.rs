@@ -10,17 +10,17 @@ use reqsign_core::SigningRequest;
 use reqsign_core::time::Timestamp;
 use ring::{digest, hmac};
 
-use super::fields::joined;
+use super::fields::join_header_values;
 use super::validity::Validity;
 use crate::error::{ErrorCode, S3Error};
 use crate::query::Query;
 
 /// The parameter with the signature of a URL.
-pub(super) const PARAMETER: &str = "X-Amz-Signature";
+pub(super) const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SCOPE_END: &str = "/s3/aws4_request";
 /// The SHA-256 of an empty body. It is the default payload hash for clients, such as older curl, that omit `x-amz-content-sha256`.
-const EMPTY_PAYLOAD: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const EMPTY_PAYLOAD_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const MAX_URL_SECONDS: i64 = 7 * 24 * 60 * 60;
 const MAX_SIGNED_HEADERS: usize = 64;
 
@@ -37,8 +37,8 @@ pub(super) struct SignatureV4 {
 }
 
 impl SignatureV4 {
-    pub(super) fn in_header(headers: &HeaderMap) -> Result<Self, S3Error> {
-        let login = joined(headers, "authorization").unwrap_or_default();
+    pub(super) fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
+        let login = join_header_values(headers, "authorization").unwrap_or_default();
         let Some((ALGORITHM, parts)) = login.split_once(' ') else {
             let message = "this kind of Authorization is not supported; use AWS4-HMAC-SHA256";
             return Err(S3Error::new(ErrorCode::InvalidRequest, message));
@@ -47,17 +47,18 @@ impl SignatureV4 {
             parts.split(',').find_map(|part| part.trim().strip_prefix(name)?.strip_prefix('='))
         };
         let read = || {
-            let date = joined(headers, "x-amz-date").or_else(|| joined(headers, "date"))?;
+            let date = join_header_values(headers, "x-amz-date")
+                .or_else(|| join_header_values(headers, "date"))?;
             let time = date.parse().or_else(|_| Timestamp::parse_rfc2822(&date)).ok()?;
-            let payload_hash = joined(headers, "x-amz-content-sha256");
-            Self::new(part, time, payload_hash.as_deref().unwrap_or(EMPTY_PAYLOAD))
+            let payload_hash = join_header_values(headers, "x-amz-content-sha256");
+            Self::new(part, time, payload_hash.as_deref().unwrap_or(EMPTY_PAYLOAD_HASH))
         };
         let message = "the signature needs Credential=KEY/DATE/REGION/s3/aws4_request, SignedHeaders with host, \
                        Signature, and an X-Amz-Date of that date";
         read().ok_or_else(|| S3Error::new(ErrorCode::AuthorizationHeaderMalformed, message))
     }
 
-    pub(super) fn in_url(query: &Query) -> Result<Self, S3Error> {
+    pub(super) fn from_query(query: &Query) -> Result<Self, S3Error> {
         let part = |name: &str| query.value(&format!("X-Amz-{name}"));
         let read = || {
             let seconds: i64 = part("Expires")?.parse().ok()?;
@@ -115,11 +116,11 @@ impl SignatureV4 {
     fn canonical_request(&self, request: &Parts, query: &Query) -> Option<String> {
         let mut headers = HeaderMap::new();
         for name in &self.signed_headers {
-            let value = joined(&request.headers, name.as_str())?;
+            let value = join_header_values(&request.headers, name.as_str())?;
             let words: Vec<&str> = value.split_ascii_whitespace().collect();
             headers.insert(name, words.join(" ").try_into().ok()?);
         }
-        let signed_pairs = query.pairs().filter(|(name, _)| *name != PARAMETER);
+        let signed_pairs = query.pairs().filter(|(name, _)| *name != SIGNATURE_PARAMETER);
         let signed = SigningRequest {
             method: request.method.clone(),
             // These two are no part of a canonical request.
