@@ -19,11 +19,11 @@ use straightway_proxy::{Reason, redacted};
 use crate::clock::now_ms;
 use crate::config::settings::AccessLog;
 use crate::served::Served;
-use crate::shown::harmless_json;
+use crate::shown::escape_json_controls;
 use crate::validators::conditional::format_date;
 
 /// Maximum number of lines in the queue.
-const WAITING: usize = 4096;
+const MAX_QUEUED_LINES: usize = 4096;
 /// Maximum length in bytes of the host and of the user agent in a log record.
 const MAX_FIELD_BYTES: usize = 260;
 
@@ -104,9 +104,9 @@ impl RequestRecord {
             peer: None,
             token: None,
             method: method.clone(),
-            host: named.map(str::as_bytes).or_else(|| field(HOST)).map(short_text),
+            host: named.map(str::as_bytes).or_else(|| field(HOST)).map(sanitize_field),
             target,
-            user_agent: field(USER_AGENT).map(short_text),
+            user_agent: field(USER_AGENT).map(sanitize_field),
             is_http2,
             status: StatusCode::OK,
             bytes: 0,
@@ -122,7 +122,7 @@ impl RequestRecord {
 
 /// Converts a header value to text, truncated to [`MAX_FIELD_BYTES`]. Replaces control characters with spaces, because JSON does not escape
 /// all of them and some terminals interpret them.
-fn short_text(value: &[u8]) -> String {
+fn sanitize_field(value: &[u8]) -> String {
     let start = value.get(..MAX_FIELD_BYTES).unwrap_or(value);
     String::from_utf8_lossy(start).replace(char::is_control, " ")
 }
@@ -131,7 +131,7 @@ impl AccessLogger {
     /// Logs in this format from now on. Starts the thread if it is not running.
     pub(crate) fn set_format(&self, format: AccessLog) -> io::Result<()> {
         if format != AccessLog::Off && self.sender.get().is_none() {
-            let (sender, lines) = sync_channel(WAITING);
+            let (sender, lines) = sync_channel(MAX_QUEUED_LINES);
             let left_out = self.left_out.clone();
             std::thread::Builder::new()
                 .name("access-log".to_owned())
@@ -152,7 +152,7 @@ impl AccessLogger {
     }
 
     /// Queues a record for the log without blocking. If the queue is full, the record is dropped and counted.
-    pub(crate) fn tell(&self, record: RequestRecord) {
+    pub(crate) fn log(&self, record: RequestRecord) {
         let format =
             if self.is_json.load(Ordering::Relaxed) { AccessLog::Json } else { AccessLog::Text };
         let Some(sender) = self.sender.get() else { return };
@@ -206,12 +206,12 @@ fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -
             origin_seconds: origin.map(|took| took.as_secs_f64()),
             reason: record.reason.map(Reason::name),
         };
-        out.write_all(harmless_json(&serde_json::to_string(&line)?).as_bytes())?;
+        out.write_all(escape_json_controls(&serde_json::to_string(&line)?).as_bytes())?;
         return out.write_all(b"\n");
     }
     let peer = peer.map_or_else(|| "-".to_owned(), |peer| peer.ip().to_string());
     let token = record.token.as_deref().unwrap_or("-");
-    write!(out, "{peer} - {token} [{}] \"{method} ", common_time(now_ms))?;
+    write!(out, "{peer} - {token} [{}] \"{method} ", format_common_log_time(now_ms))?;
     write_escaped(out, &target)?;
     let version = if record.is_http2 { "2.0" } else { "1.1" };
     write!(out, " HTTP/{version}\" {} {bytes} {seconds:.6}", status.as_u16())?;
@@ -226,7 +226,7 @@ fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -
 }
 
 /// A time in the common log format: `02/Jan/2026:03:04:05 +0000`.
-fn common_time(ms: u64) -> String {
+fn format_common_log_time(ms: u64) -> String {
     // `Fri, 02 Jan 2026 03:04:05 GMT`.
     let date = format_date(ms);
     let part = |range| date.get(range).unwrap_or_default();
@@ -311,7 +311,7 @@ mod tests {
         write_line(&mut text, &record(), AccessLog::Text).expect("written");
         let text = String::from_utf8(text).expect("text");
         assert!(text.starts_with("10.0.0.1 - - ["), "{text}");
-        assert_eq!(common_time(1_767_323_045_000), "02/Jan/2026:03:04:05 +0000");
+        assert_eq!(format_common_log_time(1_767_323_045_000), "02/Jan/2026:03:04:05 +0000");
         assert!(text.ends_with("] \"GET /a/b?c HTTP/1.1\" 200 1234 0.000250\n"), "{text}");
         let mut text = Vec::new();
         let broken = RequestRecord { complete: false, ..record() };

@@ -97,7 +97,7 @@ impl Tokens {
     }
 
     /// Whether the node has any tokens.
-    pub(crate) fn exist(&self) -> bool {
+    pub(crate) fn has_any(&self) -> bool {
         !self.rules.read().tokens.is_empty()
     }
 
@@ -107,46 +107,46 @@ impl Tokens {
     }
 
     /// Whether a path, written as in a request, cannot be read without a token.
-    pub(crate) fn make_private(&self, path: &str) -> bool {
-        self.rules.read().private.may_hold(path)
+    pub(crate) fn is_private(&self, path: &str) -> bool {
+        self.rules.read().private.may_match(path)
     }
 
     /// Returns the variants of `paths` that are private and differ only in case. With the private prefix `/Org/`, `/org/a` gives `/Org/a`.
-    pub(crate) fn private_in_other_case(&self, paths: &[String]) -> Vec<String> {
+    pub(crate) fn private_case_variants(&self, paths: &[String]) -> Vec<String> {
         let rules = self.rules.read();
-        paths.iter().flat_map(|path| rules.private.in_their_case(path)).collect()
+        paths.iter().flat_map(|path| rules.private.case_variants(path)).collect()
     }
 
     /// Checks whether a request with these headers may perform `act`.
-    pub(crate) fn judge(
+    pub(crate) fn authorize(
         &self,
         headers: &HeaderMap,
         act: GuardedAction<'_>,
     ) -> Result<(), TokenRefusal> {
         let rules = self.rules.read();
-        if !rules.concern(act) {
+        if !rules.requires_token(act) {
             return Ok(());
         }
-        credentials::secret(headers)
-            .map_or(Err(TokenRefusal::Unknown), |secret| rules.judge(&secret, act))
+        credentials::extract_secret(headers)
+            .map_or(Err(TokenRefusal::Unknown), |secret| rules.authorize(&secret, act))
     }
 
     /// Checks that the request has a token that allows at least one of `acts`. Requires a token even for operations that are normally
     /// public.
-    pub(crate) fn judge_any<'a>(
+    pub(crate) fn authorize_any<'a>(
         &self,
         headers: &HeaderMap,
         acts: impl Iterator<Item = GuardedAction<'a>>,
     ) -> Result<(), TokenRefusal> {
-        let secret = credentials::secret(headers).ok_or(TokenRefusal::Unknown)?;
+        let secret = credentials::extract_secret(headers).ok_or(TokenRefusal::Unknown)?;
         let rules = self.rules.read();
-        acts.map(|act| rules.judge(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
+        acts.map(|act| rules.authorize(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
     }
 
     /// Returns the name of the token that the request presents, if the node knows that token.
-    pub(crate) fn name_in(&self, headers: &HeaderMap) -> Option<Arc<str>> {
-        let digest = digest(&credentials::secret(headers)?);
-        self.rules.read().matching(&digest).next().map(|token| token.name.clone())
+    pub(crate) fn presented_name(&self, headers: &HeaderMap) -> Option<Arc<str>> {
+        let digest = digest(&credentials::extract_secret(headers)?);
+        self.rules.read().tokens_with_digest(&digest).next().map(|token| token.name.clone())
     }
 
     /// Returns the secrets of all tokens called `name`. Several tokens may share a name.
@@ -158,11 +158,11 @@ impl Tokens {
 
     /// Returns the percent-decoded path prefixes at which the request's access rights can change: all private prefixes, and the prefixes
     /// that its token is limited to. Empty if the request has no token.
-    pub(crate) fn boundaries(&self, headers: &HeaderMap) -> Vec<String> {
-        let Some(secret) = credentials::secret(headers) else { return Vec::new() };
+    pub(crate) fn access_boundaries(&self, headers: &HeaderMap) -> Vec<String> {
+        let Some(secret) = credentials::extract_secret(headers) else { return Vec::new() };
         let digest = digest(&secret);
         let rules = self.rules.read();
-        let limits = rules.matching(&digest).filter_map(|token| token.paths.as_ref());
+        let limits = rules.tokens_with_digest(&digest).filter_map(|token| token.paths.as_ref());
         limits.chain([&rules.private]).flat_map(PathPrefixes::iter).map(String::from).collect()
     }
 
@@ -174,21 +174,21 @@ impl Tokens {
         further: impl Iterator<Item = Vec<u8>>,
     ) -> Option<FeedPermit> {
         let rules = self.rules.read();
-        let secrets = further.chain(credentials::secret(headers).map(Vec::from));
+        let secrets = further.chain(credentials::extract_secret(headers).map(Vec::from));
         let tokens = secrets.filter_map(|secret| rules.feed_reader(&digest(&secret)));
         let token = tokens.max_by_key(|token| token.access)?;
         Some(FeedPermit(Arc::downgrade(&token.permits)))
     }
 
     /// Whether `secret` is a token that allows `act`.
-    pub(crate) fn allow(&self, secret: &[u8], act: GuardedAction<'_>) -> bool {
-        self.rules.read().judge(secret, act).is_ok()
+    pub(crate) fn secret_allows(&self, secret: &[u8], act: GuardedAction<'_>) -> bool {
+        self.rules.read().authorize(secret, act).is_ok()
     }
 
     /// Whether any `Authorization` header contains one of this node's tokens, even a token that grants nothing for this request. Such a
     /// token must not be forwarded to an origin.
-    pub(crate) fn are_shown(&self, headers: &HeaderMap) -> bool {
-        credentials::all_secrets(headers).any(|secret| self.rules.read().knows(&secret))
+    pub(crate) fn is_any_presented(&self, headers: &HeaderMap) -> bool {
+        credentials::all_secrets(headers).any(|secret| self.rules.read().has_token(&secret))
     }
 }
 
@@ -212,9 +212,9 @@ impl Rules {
     }
 
     /// Whether `act` needs a token.
-    fn concern(&self, act: GuardedAction<'_>) -> bool {
+    fn requires_token(&self, act: GuardedAction<'_>) -> bool {
         match act {
-            GuardedAction::Read(path) => self.private.may_hold(path),
+            GuardedAction::Read(path) => self.private.may_match(path),
             _ => !self.tokens.is_empty(),
         }
     }
@@ -224,18 +224,18 @@ impl Rules {
         let readers = self
             .tokens
             .iter()
-            .filter(|token| token.is(digest) && token.allows(GuardedAction::List("/")));
+            .filter(|token| token.has_digest(digest) && token.allows(GuardedAction::List("/")));
         readers.max_by_key(|token| token.access)
     }
 
-    fn knows(&self, secret: &[u8]) -> bool {
-        self.matching(&digest(secret)).count() > 0
+    fn has_token(&self, secret: &[u8]) -> bool {
+        self.tokens_with_digest(&digest(secret)).count() > 0
     }
 
-    fn judge(&self, secret: &[u8], act: GuardedAction<'_>) -> Result<(), TokenRefusal> {
+    fn authorize(&self, secret: &[u8], act: GuardedAction<'_>) -> Result<(), TokenRefusal> {
         let digest = digest(secret);
         let mut refused = TokenRefusal::Unknown;
-        for token in self.matching(&digest) {
+        for token in self.tokens_with_digest(&digest) {
             if token.allows(act) {
                 return Ok(());
             }
@@ -246,8 +246,8 @@ impl Rules {
 
     /// The tokens with this digest. The configuration may list one token several times, with different rights for different
     /// paths.
-    fn matching(&self, digest: &[u8; 32]) -> impl Iterator<Item = &Token> {
-        self.tokens.iter().filter(|token| token.is(digest))
+    fn tokens_with_digest(&self, digest: &[u8; 32]) -> impl Iterator<Item = &Token> {
+        self.tokens.iter().filter(|token| token.has_digest(digest))
     }
 }
 
@@ -256,7 +256,7 @@ impl Token {
         Self {
             digest: digest(secret.as_bytes()),
             secret: Secret::new(secret),
-            name: settings.shown_name().into(),
+            name: settings.display_name().into(),
             access: settings.access,
             paths: (!settings.paths.is_empty()).then(|| PathPrefixes::new(&settings.paths)),
             permits: Arc::default(),
@@ -264,7 +264,7 @@ impl Token {
     }
 
     /// Whether `shown` is the digest of this token. Compares in constant time.
-    fn is(&self, shown: &[u8; 32]) -> bool {
+    fn has_digest(&self, shown: &[u8; 32]) -> bool {
         let differing = shown
             .iter()
             .zip(&self.digest)
@@ -275,11 +275,11 @@ impl Token {
     fn allows(&self, act: GuardedAction<'_>) -> bool {
         match act {
             GuardedAction::Read(path) | GuardedAction::List(path) => {
-                self.paths.as_ref().is_none_or(|paths| paths.hold_folder(path))
+                self.paths.as_ref().is_none_or(|paths| paths.always_match_folder(path))
             }
             GuardedAction::Write(path) => {
                 self.access >= TokenAccess::Write
-                    && self.paths.as_ref().is_none_or(|paths| paths.hold(path))
+                    && self.paths.as_ref().is_none_or(|paths| paths.always_match(path))
             }
             GuardedAction::Purge => self.access >= TokenAccess::Write && self.paths.is_none(),
             GuardedAction::Manage => self.access == TokenAccess::Admin,
@@ -324,10 +324,10 @@ mod tests {
         let admits = |value: &'static str| {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(value))]);
             assert_eq!(
-                tokens.are_shown(&headers),
-                tokens.judge(&headers, GuardedAction::Manage).is_ok()
+                tokens.is_any_presented(&headers),
+                tokens.authorize(&headers, GuardedAction::Manage).is_ok()
             );
-            tokens.judge(&headers, GuardedAction::Manage).is_ok()
+            tokens.authorize(&headers, GuardedAction::Manage).is_ok()
         };
         assert!(admits("Bearer s3cret") && admits("bearer  s3cret"));
         assert!(admits("Basic Y2k6czNjcmV0") && admits("basic OnMzY3JldA=="), "as a password");
@@ -343,7 +343,7 @@ mod tests {
             assert!(!admits(wrong), "{wrong}");
         }
         assert_eq!(
-            tokens.judge(&HeaderMap::new(), GuardedAction::Manage),
+            tokens.authorize(&HeaderMap::new(), GuardedAction::Manage),
             Err(TokenRefusal::Unknown)
         );
     }
@@ -362,9 +362,9 @@ mod tests {
             for line in lines {
                 headers.append(AUTHORIZATION, HeaderValue::from_static(line));
             }
-            assert_eq!(tokens.are_shown(&headers), is_shown, "{lines:?}");
+            assert_eq!(tokens.is_any_presented(&headers), is_shown, "{lines:?}");
             assert_eq!(
-                tokens.judge(&headers, GuardedAction::List("/")),
+                tokens.authorize(&headers, GuardedAction::List("/")),
                 Err(TokenRefusal::Unknown),
                 "{lines:?}"
             );
@@ -376,8 +376,8 @@ mod tests {
         use GuardedAction::{List, Manage, Purge, Read, Write};
         let tokens = tokens();
         let open = HeaderMap::new();
-        assert!(tokens.guard_reads() && tokens.judge(&open, Read("/b/1")).is_ok());
-        assert_eq!(tokens.judge(&open, Read("/b/../a/1")), Err(TokenRefusal::Unknown));
+        assert!(tokens.guard_reads() && tokens.authorize(&open, Read("/b/1")).is_ok());
+        assert_eq!(tokens.authorize(&open, Read("/b/../a/1")), Err(TokenRefusal::Unknown));
         for (secret, allowed, refused) in [
             ("s3cret", &[Read("/a/1"), Write("/b"), List("/"), Purge, Manage][..], &[][..]),
             ("reader", &[Read("/a/1"), List("/")], &[Write("/a/1"), Purge, Manage]),
@@ -389,7 +389,7 @@ mod tests {
             ("both", &[Read("/a/1"), Write("/b/1")], &[Write("/a/1")]),
         ] {
             for act in allowed {
-                assert!(tokens.allow(secret.as_bytes(), *act), "{secret} {act:?}");
+                assert!(tokens.secret_allows(secret.as_bytes(), *act), "{secret} {act:?}");
             }
             let headers = HeaderMap::from_iter([(
                 AUTHORIZATION,
@@ -397,7 +397,7 @@ mod tests {
             )]);
             for act in refused {
                 assert_eq!(
-                    tokens.judge(&headers, *act),
+                    tokens.authorize(&headers, *act),
                     Err(TokenRefusal::Limited),
                     "{secret} {act:?}"
                 );
@@ -417,13 +417,13 @@ mod tests {
             tokens.feed_permit(&HeaderMap::new(), std::iter::once(secret.to_vec())).unwrap()
         });
         tokens.replace(&access("new"));
-        assert!(old.is_withdrawn() && !new.is_withdrawn());
+        assert!(old.is_revoked() && !new.is_revoked());
     }
 
     #[test]
     fn without_tokens_everything_is_allowed() {
         let tokens = Tokens::new(&AccessSettings::default());
-        assert!(!tokens.exist() && !tokens.guard_reads());
+        assert!(!tokens.has_any() && !tokens.guard_reads());
         for act in [
             GuardedAction::Read("/a"),
             GuardedAction::Write("/a"),
@@ -431,7 +431,7 @@ mod tests {
             GuardedAction::Purge,
             GuardedAction::Manage,
         ] {
-            assert_eq!(tokens.judge(&HeaderMap::new(), act), Ok(()));
+            assert_eq!(tokens.authorize(&HeaderMap::new(), act), Ok(()));
         }
     }
 }

@@ -20,11 +20,11 @@ const MAX_SOCKETS: usize = 4096;
 /// Limits the sockets held open for delivery to `open file limit / FILES_PER_SOCKET`.
 const FILES_PER_SOCKET: u64 = 8;
 /// Interval for polling the sockets' send queues. The kernel has no event for an empty send queue.
-const PERIOD: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval for polling the sockets' send queues during shutdown.
-const STOP_PERIOD: Duration = Duration::from_millis(10);
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of incoming bytes that are read and discarded per socket in one poll.
-const DISCARDED_BYTES: u64 = 64 * 1024;
+const MAX_DISCARD_BYTES: u64 = 64 * 1024;
 /// An unacknowledged FIN counts as one byte in a socket's send queue. The node does not wait for that byte, because the client of an idle
 /// connection may be gone.
 const FIN_BYTES: usize = 1;
@@ -50,7 +50,7 @@ impl PendingDeliveries {
 
     /// Whether another socket may be added while the node is running. During shutdown all sockets are added regardless, bounded by the
     /// connection limit.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.pending.lock().len() < self.capacity
     }
 
@@ -61,7 +61,7 @@ impl PendingDeliveries {
         if queued_bytes <= FIN_BYTES {
             return;
         }
-        match half_closed(socket) {
+        match dup_and_half_close(socket) {
             Ok(tcp) => {
                 self.pending.lock().push(Delivery {
                     tcp,
@@ -78,8 +78,8 @@ impl PendingDeliveries {
     pub(crate) async fn sweep(&self, send_timeout: impl Fn() -> Duration) {
         loop {
             self.added.notified().await;
-            tokio::time::sleep(PERIOD).await;
-            if self.check(send_timeout()) > 0 {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.close_finished(send_timeout()) > 0 {
                 self.added.notify_one();
             }
         }
@@ -89,8 +89,8 @@ impl PendingDeliveries {
     /// clients get an error. Stop the [`Self::sweep`] task before calling this.
     pub(crate) async fn finish(&self, timeout: Duration) {
         let began = Instant::now();
-        while self.check(Duration::MAX) > 0 && began.elapsed() < timeout {
-            tokio::time::sleep(STOP_PERIOD).await;
+        while self.close_finished(Duration::MAX) > 0 && began.elapsed() < timeout {
+            tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
         }
         let remaining = std::mem::take(&mut *self.pending.lock());
         if !remaining.is_empty() {
@@ -105,10 +105,10 @@ impl PendingDeliveries {
     }
 
     /// Closes the sockets that have finished or have made no progress for `send_timeout`. Returns the number of sockets still open.
-    fn check(&self, send_timeout: Duration) -> usize {
+    fn close_finished(&self, send_timeout: Duration) -> usize {
         // Taken out, so that no network thread waits for these system calls.
         let mut checked = std::mem::take(&mut *self.pending.lock());
-        checked.retain_mut(|delivery| delivery.continues(send_timeout));
+        checked.retain_mut(|delivery| delivery.check_still_sending(send_timeout));
         let mut pending = self.pending.lock();
         pending.append(&mut checked);
         pending.len()
@@ -122,7 +122,7 @@ pub(crate) fn set_reset_on_close(socket: BorrowedFd<'_>, resets: bool) {
     }
 }
 
-fn half_closed(socket: BorrowedFd<'_>) -> io::Result<TcpStream> {
+fn dup_and_half_close(socket: BorrowedFd<'_>) -> io::Result<TcpStream> {
     let tcp = TcpStream::from(socket.try_clone_to_owned()?);
     tcp.shutdown(Shutdown::Write)?;
     Ok(tcp)
@@ -137,9 +137,9 @@ struct Delivery {
 }
 
 impl Delivery {
-    fn continues(&mut self, send_timeout: Duration) -> bool {
+    fn check_still_sending(&mut self, send_timeout: Duration) -> bool {
         // Unread bytes would turn the close into a reset.
-        let mut received = (&self.tcp).take(DISCARDED_BYTES);
+        let mut received = (&self.tcp).take(MAX_DISCARD_BYTES);
         while matches!(received.read(&mut [0; 4096]), Ok(1..)) {}
         let queued_bytes = unacknowledged_bytes(self.tcp.as_fd());
         if queued_bytes < self.queued_bytes {
@@ -175,7 +175,7 @@ mod tests {
             sent += bytes;
         }
         deliveries.add(server.as_fd());
-        assert_eq!(deliveries.check(Duration::MAX), 1);
+        assert_eq!(deliveries.close_finished(Duration::MAX), 1);
         (client, sent)
     }
 
@@ -190,9 +190,9 @@ mod tests {
     fn a_running_node_leaves_a_stalled_delivery_to_the_kernel() {
         let deliveries = PendingDeliveries { capacity: 1, ..PendingDeliveries::new() };
         let (mut client, sent) = end_connection(&deliveries);
-        assert!(!deliveries.has_room());
-        assert_eq!(deliveries.check(Duration::ZERO), 0);
-        assert!(deliveries.has_room());
+        assert!(!deliveries.has_capacity());
+        assert_eq!(deliveries.close_finished(Duration::ZERO), 0);
+        assert!(deliveries.has_capacity());
         assert_eq!(client.read_to_end(&mut Vec::new()).expect("no reset"), sent);
     }
 }

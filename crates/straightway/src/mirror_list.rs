@@ -24,7 +24,11 @@ pub(crate) struct ListedMirror {
 impl ListedMirror {
     /// Builds the listing entry for `route`, or returns `None` if the route is not a mirror. `node` is the node's URL as seen by the
     /// client.
-    pub(crate) fn of(route: &RouteSettings, tokens: &Tokens, node: &PublicUrl) -> Option<Self> {
+    pub(crate) fn from_route(
+        route: &RouteSettings,
+        tokens: &Tokens,
+        node: &PublicUrl,
+    ) -> Option<Self> {
         let preset = route.mirror.as_ref()?.preset;
         let (host, port) = split_port(node.authority());
         let has_other_host = route.host.as_ref().is_some_and(|pattern| !pattern.fits(host));
@@ -44,9 +48,9 @@ impl ListedMirror {
         Some(Self {
             kind: preset.about().name,
             path: route.path.clone(),
-            origin: origins(route, true),
+            origin: format_origins(route, true),
             setting: preset.client_setting(&url),
-            login: tokens.make_private(&route.path).then(|| preset.client_login(&url)),
+            login: tokens.is_private(&route.path).then(|| preset.client_login(&url)),
             url,
         })
     }
@@ -68,7 +72,7 @@ pub(crate) fn needs_root(route: &RouteSettings) -> bool {
 }
 
 /// Returns the routes that are not completely shadowed by an earlier route.
-pub(crate) fn reachable<'a>(
+pub(crate) fn reachable_routes<'a>(
     routes: impl IntoIterator<Item = &'a RouteSettings>,
 ) -> Vec<&'a RouteSettings> {
     let mut found: Vec<&RouteSettings> = Vec::new();
@@ -82,7 +86,7 @@ pub(crate) fn reachable<'a>(
 
 /// Formats the route's origins as a comma-separated list. URL paths are included only if `with_paths` is set, because some services put a
 /// secret there. The URLs never contain a user name or password.
-pub(crate) fn origins(route: &RouteSettings, with_paths: bool) -> String {
+pub(crate) fn format_origins(route: &RouteSettings, with_paths: bool) -> String {
     let shown = |origin: &OriginAddress| match origin {
         OriginAddress::Server { scheme, authority, path } => {
             let path = path.as_deref().filter(|_| with_paths).unwrap_or_default();
@@ -117,7 +121,7 @@ mod tests {
         ] {
             route.host = host.parse().ok();
             let node = PublicUrl::of_host(false, authority).expect("a host");
-            let listed = ListedMirror::of(&route, &tokens, &node).expect("a mirror");
+            let listed = ListedMirror::from_route(&route, &tokens, &node).expect("a mirror");
             assert_eq!(listed.url, format!("http://{expected}/github"));
         }
     }

@@ -12,7 +12,7 @@ pub(crate) const X_FORWARDED_PREFIX: &str = "x-forwarded-prefix";
 
 /// Returns the URL that clients should be configured with. This is the `public_url` setting, if set. Otherwise it is built from `guess`
 /// (`HOST:PORT`), with the host replaced if the TLS certificate does not cover it. Returns `None` if the host is invalid.
-pub(crate) fn suggested(node: &NodeState, guess: &str) -> Option<PublicUrl> {
+pub(crate) fn suggested_url(node: &NodeState, guess: &str) -> Option<PublicUrl> {
     if let Some(url) = &node.requests.public_url {
         return Some(url.clone());
     }
@@ -20,15 +20,15 @@ pub(crate) fn suggested(node: &NodeState, guess: &str) -> Option<PublicUrl> {
     let certificate = node.certificate.as_ref().filter(|_| is_https);
     let names = certificate.map(ServedCertificate::names).unwrap_or_default();
     let is_shared = node.listeners.data.first().is_some_and(|first| !first.ip().is_loopback());
-    let names = if is_shared { for_other_machines(names) } else { names };
-    PublicUrl::of_host(is_https, &corrected(guess, &names, &node.requests.host_ports))
+    let names = if is_shared { prefer_non_loopback(names) } else { names };
+    PublicUrl::of_host(is_https, &correct_authority(guess, &names, &node.requests.host_ports))
 }
 
 /// Gives `guess` a host that the certificate's `names` cover, and the port that `--host` names for that host or else for the guessed one.
-fn corrected(guess: &str, names: &[String], host_ports: &[(ServedHost, u16)]) -> String {
+fn correct_authority(guess: &str, names: &[String], host_ports: &[(ServedHost, u16)]) -> String {
     let guess = guess.to_ascii_lowercase();
     let (guessed_host, guessed_port) = split_port(&guess);
-    let host = certified(guessed_host, names);
+    let host = certificate_host(guessed_host, names);
     let listed = |name: &str| host_ports.iter().find(|(served, _)| served.as_str() == name);
     match listed(&host).or_else(|| listed(guessed_host)) {
         Some((_, port)) => format!("{host}:{port}"),
@@ -42,7 +42,7 @@ fn is_local(name: &str) -> bool {
 
 /// Removes loopback names such as `localhost`, unless that would leave no name. The dashboard is often opened through `localhost`, but the
 /// client settings that it shows must work on other machines.
-fn for_other_machines(mut names: Vec<String>) -> Vec<String> {
+fn prefer_non_loopback(mut names: Vec<String>) -> Vec<String> {
     if !names.iter().all(|name| is_local(name)) {
         names.retain(|name| !is_local(name));
     }
@@ -50,7 +50,7 @@ fn for_other_machines(mut names: Vec<String>) -> Vec<String> {
 }
 
 /// Returns `host` if the certificate's `names` cover it, and otherwise the most suitable of those names.
-fn certified(host: &str, names: &[String]) -> String {
+fn certificate_host(host: &str, names: &[String]) -> String {
     let is_address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
     let label = host.split('.').next().filter(|_| !is_address).unwrap_or("mirror");
     let filled = |name: &String| name.replacen('*', label, 1);
@@ -131,7 +131,7 @@ mod tests {
             ("127.0.0.1", "a.example localhost", "localhost"),
         ] {
             let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(certified(host, &names), expected, "{host} {names:?}");
+            assert_eq!(certificate_host(host, &names), expected, "{host} {names:?}");
         }
     }
 
@@ -144,15 +144,15 @@ mod tests {
             ("service:8443", "service.example", "service.example:8080"),
             ("localhost:8443", "localhost", "localhost:8443"),
         ] {
-            assert_eq!(corrected(guess, &[name.to_owned()], &host_ports), expected);
+            assert_eq!(correct_authority(guess, &[name.to_owned()], &host_ports), expected);
         }
     }
 
     #[test]
     fn a_team_is_not_offered_the_loopback_name_of_a_certificate() {
-        let names = for_other_machines(vec!["cache.example".into(), "127.0.0.1".into()]);
-        assert_eq!(certified("127.0.0.1", &names), "cache.example");
-        assert_eq!(for_other_machines(vec!["localhost".into()]), ["localhost"]);
+        let names = prefer_non_loopback(vec!["cache.example".into(), "127.0.0.1".into()]);
+        assert_eq!(certificate_host("127.0.0.1", &names), "cache.example");
+        assert_eq!(prefer_non_loopback(vec!["localhost".into()]), ["localhost"]);
     }
 
     #[test]

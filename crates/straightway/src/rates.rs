@@ -12,9 +12,9 @@ use self::share::RateLimit;
 use self::table::AllowanceTable;
 use crate::config::settings::ClientLimits;
 
-/// The burst allowance of the bandwidth limit, as a duration: a client may burst `bandwidth * BYTES_AHEAD` bytes. This compensates for
-/// timers that fire late.
-const BYTES_AHEAD: Duration = Duration::from_millis(100);
+/// The burst allowance of the bandwidth limit, as a duration: a client may burst `bandwidth * BANDWIDTH_BURST_TIME` bytes. This compensates
+/// for timers that fire late.
+const BANDWIDTH_BURST_TIME: Duration = Duration::from_millis(100);
 
 /// Enforces the per-client limits on request rate and bandwidth.
 #[derive(Debug)]
@@ -30,23 +30,23 @@ impl RateLimiter {
         let requests = limits.requests.map(|rate| {
             let count = u64::from(rate.count.get());
             let share = RateLimit::new(count, rate.period, Duration::ZERO);
-            let burst = share.time_of(limits.burst.map_or(count, u64::from));
+            let burst = share.cost_ns(limits.burst.map_or(count, u64::from));
             RateLimit::new(count, rate.period, Duration::from_nanos(burst))
         });
         let bytes = limits
             .bandwidth
-            .map(|bytes| RateLimit::new(bytes, Duration::from_secs(1), BYTES_AHEAD));
+            .map(|bytes| RateLimit::new(bytes, Duration::from_secs(1), BANDWIDTH_BURST_TIME));
         let has_limits = requests.is_some() || bytes.is_some();
         has_limits.then(|| Box::new(Self { requests, bytes, used: AllowanceTable::new() }))
     }
 
     /// Counts a request against the client's rate limit. If the limit is exceeded, the request is not counted, and the error is the time to
     /// wait.
-    pub(crate) fn ask(&self, client: IpAddr, now_ns: u64) -> Result<(), Duration> {
+    pub(crate) fn admit_request(&self, client: IpAddr, now_ns: u64) -> Result<(), Duration> {
         let Some(share) = &self.requests else { return Ok(()) };
         self.used.with(client, |used| {
-            share.admits(used.requests, now_ns)?;
-            used.requests = share.take(used.requests, now_ns, 1);
+            share.check(used.requests, now_ns)?;
+            used.requests = share.charge(used.requests, now_ns, 1);
             Ok(())
         })
     }
@@ -59,13 +59,13 @@ impl RateLimiter {
     /// Checks whether more bytes may be sent to the client now. The error is the time to wait.
     pub(crate) fn may_send(&self, client: IpAddr, now_ns: u64) -> Result<(), Duration> {
         let Some(share) = &self.bytes else { return Ok(()) };
-        self.used.with(client, |used| share.admits(used.bytes, now_ns))
+        self.used.with(client, |used| share.check(used.bytes, now_ns))
     }
 
     /// Counts bytes that were sent to the client.
-    pub(crate) fn sent(&self, client: IpAddr, now_ns: u64, bytes: u64) {
+    pub(crate) fn count_sent(&self, client: IpAddr, now_ns: u64, bytes: u64) {
         if let Some(share) = &self.bytes {
-            self.used.with(client, |used| used.bytes = share.take(used.bytes, now_ns, bytes));
+            self.used.with(client, |used| used.bytes = share.charge(used.bytes, now_ns, bytes));
         }
     }
 }
@@ -86,12 +86,16 @@ mod tests {
         let second = 1_000_000_000;
         let rates = rates("10/s", Some(2));
         for _ in 0..3 {
-            assert_eq!(rates.ask(client, second), Ok(()));
+            assert_eq!(rates.admit_request(client, second), Ok(()));
         }
-        assert_eq!(rates.ask(client, second), Err(Duration::from_millis(100)));
-        assert_eq!(rates.ask(IpAddr::from([192, 0, 2, 2]), second), Ok(()), "another client");
-        assert_eq!(rates.ask(client, second + second / 10), Ok(()));
-        assert!(rates.ask(client, second + second / 10).is_err());
+        assert_eq!(rates.admit_request(client, second), Err(Duration::from_millis(100)));
+        assert_eq!(
+            rates.admit_request(IpAddr::from([192, 0, 2, 2]), second),
+            Ok(()),
+            "another client"
+        );
+        assert_eq!(rates.admit_request(client, second + second / 10), Ok(()));
+        assert!(rates.admit_request(client, second + second / 10).is_err());
         assert!(rates.bandwidth().is_none() && rates.may_send(client, 0).is_ok());
     }
 
@@ -99,9 +103,9 @@ mod tests {
     fn the_burst_is_that_of_the_rate_unless_it_is_set() {
         let client = IpAddr::from([192, 0, 2, 1]);
         let rates = rates("30/m", None);
-        let admitted = (0..100).filter(|_| rates.ask(client, 0).is_ok()).count();
+        let admitted = (0..100).filter(|_| rates.admit_request(client, 0).is_ok()).count();
         assert_eq!(admitted, 31);
-        assert_eq!(rates.ask(client, 0), Err(Duration::from_secs(2)));
+        assert_eq!(rates.admit_request(client, 0), Err(Duration::from_secs(2)));
     }
 
     #[test]
@@ -114,7 +118,7 @@ mod tests {
         while now_ns < 100_000_000_000 {
             match rates.may_send(client, now_ns) {
                 Ok(()) => {
-                    rates.sent(client, now_ns, 700);
+                    rates.count_sent(client, now_ns, 700);
                     sent += 700;
                 }
                 // A timer is late by up to 50 ms.

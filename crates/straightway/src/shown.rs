@@ -11,7 +11,7 @@ fn is_control(char: char) -> bool {
 }
 
 /// A number with its noun, such as `1 miss` or `2 misses`.
-pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+pub(crate) fn count_with_noun(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
     let ending = match noun {
         _ if count == "1" => "",
@@ -30,7 +30,7 @@ pub(crate) fn utc_time(time_ms: u64) -> String {
 }
 
 /// Escapes control characters and Unicode bidirectional controls, so that untrusted `text` is safe to print.
-pub(crate) fn harmless(text: &str) -> String {
+pub(crate) fn escape_controls(text: &str) -> String {
     text.chars().fold(String::with_capacity(text.len()), |mut safe, char| {
         if is_control(char) {
             safe.extend(char.escape_default());
@@ -43,7 +43,7 @@ pub(crate) fn harmless(text: &str) -> String {
 
 /// Makes serialized JSON safe to print, by escaping the remaining control characters and Unicode bidirectional controls as `\uXXXX`. The
 /// result parses to the same value.
-pub(crate) fn harmless_json(json: &str) -> String {
+pub(crate) fn escape_json_controls(json: &str) -> String {
     json.chars().fold(String::with_capacity(json.len()), |mut safe, char| {
         if char > ' ' && is_control(char) {
             // A string takes every write.
@@ -71,8 +71,8 @@ mod tests {
     #[test]
     fn control_and_direction_characters_are_escaped_and_json_keeps_its_value() {
         let text = "ä\n\u{7f}\u{9b}\u{200f}\u{202e}\u{2066}";
-        assert_eq!(harmless(text), r"ä\n\u{7f}\u{9b}\u{200f}\u{202e}\u{2066}");
-        let json = harmless_json(&serde_json::Value::from(text).to_string());
+        assert_eq!(escape_controls(text), r"ä\n\u{7f}\u{9b}\u{200f}\u{202e}\u{2066}");
+        let json = escape_json_controls(&serde_json::Value::from(text).to_string());
         assert!(!json.contains(is_control), "{json}");
         assert_eq!(serde_json::from_str::<String>(&json).expect("JSON"), text);
     }

@@ -201,27 +201,27 @@ impl NodeState {
     }
 
     /// Returns the protocols (such as Bazel or `--web`) enabled for the uploaded object under `key`.
-    pub(crate) fn manner(&self, key: &str) -> EnabledProtocols {
-        self.protocols().map(|protocols| protocols.of(key)).unwrap_or_default()
+    pub(crate) fn protocols_for(&self, key: &str) -> EnabledProtocols {
+        self.protocols().map(|protocols| protocols.for_key(key)).unwrap_or_default()
     }
 
     /// Returns the caching proxy, or `None` if no route with an origin has been configured since startup.
-    pub(crate) fn proxied(&self) -> Option<&Arc<Proxy>> {
+    pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
         self.proxied.get()
     }
 
     /// The number of routes to origins.
-    pub(crate) fn routes(&self) -> usize {
-        self.proxied().map_or(0, |origins| origins.routes.load().to_origins())
+    pub(crate) fn route_count(&self) -> usize {
+        self.proxy().map_or(0, |origins| origins.routes.load().to_origins())
     }
 
     /// Returns the origins allowed by CORS, or `None` if the list is empty.
-    pub(crate) fn pages(&self) -> Option<Arc<Vec<String>>> {
+    pub(crate) fn cors_origins(&self) -> Option<Arc<Vec<String>>> {
         if self.has_pages.load(Ordering::Acquire) { Some(self.pages.load_full()) } else { None }
     }
 
     /// Replaces the list of origins allowed by CORS.
-    pub(crate) fn set_pages(&self, pages: Vec<String>) {
+    pub(crate) fn set_cors_origins(&self, pages: Vec<String>) {
         let has_pages = !pages.is_empty();
         self.pages.store(Arc::new(pages));
         self.has_pages.store(has_pages, Ordering::Release);
@@ -255,12 +255,12 @@ impl NodeState {
     }
 
     /// The counters of one network thread.
-    pub(crate) fn shard(&self, worker: usize) -> &ThreadCounters {
+    pub(crate) fn thread_counters(&self, worker: usize) -> &ThreadCounters {
         &self.shards[worker % self.shards.len()]
     }
 
     /// The counters of each network thread.
-    pub(crate) fn shards(&self) -> &[ThreadCounters] {
+    pub(crate) fn all_thread_counters(&self) -> &[ThreadCounters] {
         &self.shards
     }
 
@@ -279,7 +279,7 @@ impl NodeState {
         for shard in &self.shards {
             shard.add_served_to(&mut total);
         }
-        if let Some(proxied) = self.proxied() {
+        if let Some(proxied) = self.proxy() {
             proxied.add_counts_to(&mut total.origins);
         }
         total

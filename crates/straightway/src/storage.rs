@@ -33,9 +33,9 @@ const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of a marker file in the data folder. It records that a purge of cached responses did not reach the disk in time.
 const PURGE_MARKER: &str = "overdue-purges";
 /// The name of the file in the data folder that records which disks were missing while the node ran.
-const DISKS: &str = "disks";
+const DISKS_FILE: &str = "disks";
 /// The name of the file in the data folder that records soft purges, which mark responses as stale without deleting them.
-const SOFT_PURGES: &str = "soft-purges";
+const SOFT_PURGES_FILE: &str = "soft-purges";
 /// The cache key under which the soft purges are saved at shutdown, so that a backup of the cache file includes them. Client keys cannot
 /// start with U+0001.
 const SOFT_PURGES_KEY: &str = "\u{1}soft-purges";
@@ -131,16 +131,17 @@ impl Storage {
         policy.spared = spared;
         policy.has_other_record = is_member && files.disks.len() == 1;
         let (disks, is_same_first) =
-            Disks::open_with(builders, files.data_dir.join(DISKS), weighted_rank, policy).await?;
+            Disks::open_with(builders, files.data_dir.join(DISKS_FILE), weighted_rank, policy)
+                .await?;
         let responses = ResponseStore::new(disks.clone()).with_limit(files.max_object);
-        let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES)).await;
+        let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES_FILE)).await;
         let responses = responses.with_secrets(files.data_dir.join("key-secrets")).await;
         let responses = responses.with_xet_ledgers(files.data_dir.join("xet")).await;
         let responses = responses.with_centres(files.data_dir.join("centres")).await;
         let responses = responses.with_marker(files.data_dir.join(PURGE_MARKER)).await;
         let storage = Self { watch: disks.watch().clone(), disks, responses, opener };
         storage.set_memory(live.memory);
-        storage.take_soft_purges().await;
+        storage.restore_soft_purges().await;
         if !is_same_first && files.data_dir == files.path.with_extension("data") {
             storage.replace_data_folder(files).await?;
         }
@@ -182,7 +183,7 @@ impl Storage {
     }
 
     /// Restores the soft purges that the last shutdown saved in the cache file, and deletes the saved copy.
-    async fn take_soft_purges(&self) {
+    async fn restore_soft_purges(&self) {
         let disk = self.disk_of(SOFT_PURGES_KEY);
         let copy = match disk.contains(SOFT_PURGES_KEY).await {
             Ok(false) => return,
@@ -198,7 +199,7 @@ impl Storage {
     }
 
     /// Saves the soft purges in the cache file. Done only at shutdown, because a running node could evict or purge the copy.
-    async fn leave_soft_purges(&self) -> Result<(), CacheError> {
+    async fn save_soft_purges(&self) -> Result<(), CacheError> {
         let Some(copy) = self.responses.export_soft_purges() else { return Ok(()) };
         let options = StoreOptions { ttl: Some(SOFT_PURGES_TTL), ..StoreOptions::default() };
         let len = Some(copy.len() as u64);
@@ -212,7 +213,7 @@ impl Storage {
         Box::pin(async move {
             let is_settled =
                 self.watch.limit(STALL_TIMEOUT, || self.disks.settle_purges()).await.is_ok();
-            if let Err(error) = self.watch.limit(STALL_TIMEOUT, || self.leave_soft_purges()).await {
+            if let Err(error) = self.watch.limit(STALL_TIMEOUT, || self.save_soft_purges()).await {
                 tracing::warn!(%error, "the cache file lacks the soft purges; back up their file in --data-dir too");
             }
             self.disks.close().await?;
@@ -283,7 +284,10 @@ impl Storage {
     }
 
     /// Returns an object's metadata for a listing, even if it is a stale response. Does not mark it as recently used.
-    pub(crate) async fn listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
+    pub(crate) async fn meta_for_listing(
+        &self,
+        key: &str,
+    ) -> Result<Option<ObjectMeta>, CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).listed(key)).await
     }
 
@@ -380,7 +384,7 @@ impl Storage {
 /// Operations for keeps, which protect objects from eviction. See [`RawDiskCache::keep`].
 impl Storage {
     /// Returns the storage handles needed to manage keeps, the records that protect files from eviction.
-    pub(crate) fn for_keeps(&self) -> KeepStorage {
+    pub(crate) fn keep_storage(&self) -> KeepStorage {
         let disks = self.disks.clone();
         let watch = self.watch.clone();
         KeepStorage {
@@ -486,17 +490,17 @@ impl Storage {
     }
 
     /// The state of each disk, also of those that are not in use.
-    pub(crate) fn reports(&self) -> Vec<DiskReport> {
+    pub(crate) fn disk_reports(&self) -> Vec<DiskReport> {
         self.disks.reports(STALL_TIMEOUT)
     }
 
     /// Whether the node has exactly one disk, and no record of ever having had another.
-    pub(crate) fn has_been_alone(&self) -> bool {
+    pub(crate) fn was_always_single_disk(&self) -> bool {
         self.disks.has_been_alone()
     }
 
     /// A number that changes when a disk joins or leaves.
-    pub(crate) fn arrangement(&self) -> u64 {
+    pub(crate) fn disk_set_version(&self) -> u64 {
         self.disks.arrangement()
     }
 
@@ -511,17 +515,17 @@ impl Storage {
     }
 
     /// Takes repeatedly failing disks out of service. See [`Disks::check`].
-    pub(crate) async fn check(&self) {
+    pub(crate) async fn retire_failing_disks(&self) {
         self.disks.check().await;
     }
 
     /// Returns the disk stall detector, for reads that apply their own timeout.
-    pub(crate) fn watch(&self) -> &DiskWatch {
+    pub(crate) fn disk_watch(&self) -> &DiskWatch {
         &self.watch
     }
 
     /// Checks whether each cache file has been deleted, replaced or truncated. Calls `note(path, previous, current)` with each result.
-    pub(crate) async fn look_for_files(
+    pub(crate) async fn check_file_presence(
         &self,
         note: fn(&Path, Presence, Presence),
     ) -> Result<(), CacheError> {

@@ -11,15 +11,15 @@ use parking_lot::Mutex;
 use straightway_proxy::RouteId;
 
 use self::sampler::Sampler;
-pub(crate) use self::sketch::{KEPT, UrlCounts};
-use self::sketch::{STEPS, Sketch};
+pub(crate) use self::sketch::{RETAINED_PER_METRIC, UrlCounts};
+use self::sketch::{Sketch, WINDOW_BUCKETS};
 
 /// The length of one time bucket in the sliding window of the hottest-URL statistics.
-const STEP_MS: u64 = 5000;
+const BUCKET_MS: u64 = 5000;
 /// The length of the sliding window over which the hottest URLs are counted, in seconds.
-pub(crate) const WINDOW_S: u64 = STEP_MS * STEPS as u64 / 1000;
+pub(crate) const WINDOW_S: u64 = BUCKET_MS * WINDOW_BUCKETS as u64 / 1000;
 /// The interval at which the sampling probability is adjusted to the request rate.
-const PERIOD_MS: u64 = 1000;
+const SAMPLING_PERIOD_MS: u64 = 1000;
 /// Maximum stored length of a URL's host and target together. Longer URLs are truncated.
 const MAX_URL_BYTES: usize = 320;
 /// A body up to this size is counted in full when the response starts. A larger body is counted as it is sent, because the transfer may
@@ -72,7 +72,7 @@ impl HottestUrls {
     /// Decides whether to sample a request, and returns `None` to skip it. `len` is the response body's length, if known.
     #[inline]
     pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<SampledRequest> {
-        let weight = self.sampler.weight(len, is_miss)?;
+        let weight = self.sampler.sample_weight(len, is_miss)?;
         Some(SampledRequest { weight, len, is_miss })
     }
 
@@ -112,12 +112,12 @@ impl HottestUrls {
     /// Advances the sliding window and adjusts the sampling probability. The network thread calls this several times a second.
     pub(crate) fn tick(&self, now_ms: u64) {
         let began_ms = self.period_ms.load(Ordering::Relaxed);
-        if now_ms < began_ms + PERIOD_MS {
+        if now_ms < began_ms + SAMPLING_PERIOD_MS {
             return;
         }
         self.period_ms.store(now_ms, Ordering::Relaxed);
         self.sampler.end_period(now_ms - began_ms);
-        for _ in (began_ms / STEP_MS..now_ms / STEP_MS).take(STEPS) {
+        for _ in (began_ms / BUCKET_MS..now_ms / BUCKET_MS).take(WINDOW_BUCKETS) {
             self.sketch.lock().advance();
         }
     }

@@ -13,7 +13,7 @@ use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
 use super::history::StatsHistory;
-use super::messages::{AnswerBody, full, json, live, text};
+use super::messages::{AnswerBody, answer_liveness, full_body, json_response, text_response};
 use super::table::StatsSnapshot;
 use super::{
     artifacts, bundles, cache_watch, cluster, dashboard, du, events, explain, metrics, objects,
@@ -26,9 +26,9 @@ use crate::http::problem::Problem;
 use crate::state::NodeState;
 
 /// How long encoded statistics are reused.
-const FRESH: Duration = Duration::from_millis(250);
+const STATS_CACHE_TTL: Duration = Duration::from_millis(250);
 
-const INDEX: &str = "\
+const INDEX_TEXT: &str = "\
 straightway admin listener
 
 /                     the dashboard
@@ -66,14 +66,14 @@ straightway admin listener
 ";
 
 /// The paths of the monitoring listener. None of them changes anything or names stored content.
-const MONITORED: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
+const MONITOR_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
 
 /// The paths that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ListenerScope {
     /// All paths.
     Admin,
-    /// Only the paths in [`MONITORED`].
+    /// Only the paths in [`MONITOR_PATHS`].
     Monitor,
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn answer(
     request: Request<Incoming>,
     peer: Option<IpAddr>,
 ) -> Response<AnswerBody> {
-    let answer = if scope == ListenerScope::Admin || MONITORED.contains(&request.uri().path()) {
+    let answer = if scope == ListenerScope::Admin || MONITOR_PATHS.contains(&request.uri().path()) {
         route(node, history, request, peer).boxed().await
     } else {
         Err(Problem::new(
@@ -93,7 +93,8 @@ pub(super) async fn answer(
             "this listener has only /health/live, /health/ready and /metrics; use the admin listener",
         ))
     };
-    let mut answer = answer.unwrap_or_else(|problem| problem.into_response::<Bytes>().map(full));
+    let mut answer =
+        answer.unwrap_or_else(|problem| problem.into_response::<Bytes>().map(full_body));
     date::stamp(answer.headers_mut());
     answer
 }
@@ -114,24 +115,24 @@ async fn route(
         "/events" => events::answer(node, request, peer),
         "/api/artifacts" => artifacts::answer(node, request, &requester).await,
         "/api/du" if reads => {
-            json(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
+            json_response(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
         }
         "/api/mirrors" if reads => {
-            json(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
+            json_response(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
         }
         "/api/changes" if reads => {
             let query = request.uri().query().unwrap_or_default();
-            json(&super::changes::answer(node, request.headers(), query).boxed().await?)
+            json_response(&super::changes::answer(node, request.headers(), query).boxed().await?)
         }
         "/api/du" | "/api/mirrors" | "/api/changes" => Err(Problem::method("GET, HEAD")),
         "/api/catalogue" | "/api/catalogue/version" => {
             super::catalogue::answer(node, request).boxed().await
         }
         "/api/choices" if request.method() == Method::POST => {
-            super::keeps::choose(node, request, &requester).await
+            super::keeps::answer_choices(node, request, &requester).await
         }
         "/api/keeps" => super::keeps::answer(node, request, &requester).await,
-        "/api/leases" => super::keeps::lease(node, request, &requester).await,
+        "/api/leases" => super::keeps::answer_leases(node, request, &requester).await,
         "/api/purge" if request.method() == Method::POST => {
             purge::answer(node, request, requester).await
         }
@@ -153,7 +154,7 @@ async fn route(
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,
-        "/api/listeners" if reads => json(&node.addresses),
+        "/api/listeners" if reads => json_response(&node.addresses),
         "/api/config" if !reads => Err(Problem::method("GET, HEAD, PATCH, POST")),
         "/api" | "/api/listeners" | "/api/regions" | "/metrics" | "/health/live"
         | "/health/ready" | "/api/stats" | "/api/objects" | "/api/history" | "/api/resolve"
@@ -162,25 +163,29 @@ async fn route(
         {
             Err(Problem::method("GET, HEAD"))
         }
-        "/api" => Ok(text(StatusCode::OK, "text/plain; charset=utf-8", INDEX.into())),
+        "/api" => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", INDEX_TEXT.into())),
         "/api/explain" => {
-            json(&explain::answer(node, request.uri().query().unwrap_or_default()).await?)
+            json_response(&explain::answer(node, request.uri().query().unwrap_or_default()).await?)
         }
-        "/api/top" => json(
+        "/api/top" => json_response(
             &top::answer(node, request.headers(), request.uri().query().unwrap_or_default())
                 .await?,
         ),
-        "/api/regions" => json(&regions::current(node)),
+        "/api/regions" => json_response(&regions::current(node)),
         "/metrics" => render_metrics(node, request.headers()),
-        "/health/live" => Ok(live()),
-        "/health/ready" => ready(node),
-        "/api/stats" => statistics(node, request.headers()),
+        "/health/live" => Ok(answer_liveness()),
+        "/health/ready" => answer_readiness(node),
+        "/api/stats" => answer_stats(node, request.headers()),
         "/api/objects" => {
-            json(&objects::list(node, request.uri().query().unwrap_or_default()).await?)
+            json_response(&objects::list(node, request.uri().query().unwrap_or_default()).await?)
         }
-        "/api/resolve" => json(&resolve::answer(node, request.uri().query().unwrap_or_default())?),
-        "/api/history" => json(&history.answer(node, request.uri().query().unwrap_or_default())?),
-        "/api/config" => json(&settings::current(node)),
+        "/api/resolve" => {
+            json_response(&resolve::answer(node, request.uri().query().unwrap_or_default())?)
+        }
+        "/api/history" => {
+            json_response(&history.answer(node, request.uri().query().unwrap_or_default())?)
+        }
+        "/api/config" => json_response(&settings::current(node)),
         other => match dashboard::file(other) {
             Some(file) if reads => Ok(file),
             Some(_) => Err(Problem::method("GET, HEAD")),
@@ -193,12 +198,12 @@ async fn route(
 }
 
 /// Handles `/health/ready`: success if the node takes requests, or else the reason why not.
-fn ready(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
+fn answer_readiness(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));
     }
     if node.storage.is_stalled() {
-        return Err(Problem::busy(cache_watch::STALLED));
+        return Err(Problem::busy(cache_watch::STALLED_MESSAGE));
     }
     if node.cluster().is_some_and(|cluster| !cluster.may_serve())
         && !node.artifacts.serves_without_majority()
@@ -210,35 +215,37 @@ fn ready(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
         return Err(Problem::busy("the node is copying its share of the kept files"));
     }
     // One of several disks costs only its share.
-    let disks = node.storage.reports();
-    match cache_watch::loss(cache_watch::presence(&disks)).filter(|_| disks.len() == 1) {
+    let disks = node.storage.disk_reports();
+    match cache_watch::loss_message(cache_watch::presence(&disks)).filter(|_| disks.len() == 1) {
         Some(loss) => Err(Problem::busy(loss)),
-        None => Ok(text(StatusCode::OK, "text/plain; charset=utf-8", "ready\n".into())),
+        None => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", "ready\n".into())),
     }
 }
 
 fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
-    let rendered = metrics::render(StatsSnapshot::take(node), headers);
+    let rendered = metrics::render(StatsSnapshot::capture(node), headers);
     let (content_type, body) = rendered.map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written")
     })?;
-    Ok(text(StatusCode::OK, content_type, body.into()))
+    Ok(text_response(StatusCode::OK, content_type, body.into()))
 }
 
 /// Handles `/api/stats` in JSON. A client that accepts `application/rkyv` gets the feed's statistics message instead.
-fn statistics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
+fn answer_stats(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-    let snapshot = StatsSnapshot::take(node);
+    let snapshot = StatsSnapshot::capture(node);
     if node.feed.fallback().negotiate_accept(accept) == Encoding::Json {
-        return json(&snapshot.to_json());
+        return json_response(&snapshot.to_json());
     }
-    let encoder = &node.feed.forms().encoder;
+    let encoder = &node.feed.encoder().encoder;
     let stamp = Stamp { offset: node.feed.head(), time_us: now_ms() * 1000, ..Stamp::default() };
     // Requests at about the same time share one encoding.
     let message = encoder
-        .cached::<Stats>(0, FRESH, || encoder.encode(stamp, &ticker::stats(node, &snapshot)))
+        .cached::<Stats>(0, STATS_CACHE_TTL, || {
+            encoder.encode(stamp, &ticker::stats(node, &snapshot))
+        })
         .map_err(|_| {
             Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the numbers could not be encoded")
         })?;
-    Ok(text(StatusCode::OK, Encoding::Rkyv.content_type(), message.into_bytes()))
+    Ok(text_response(StatusCode::OK, Encoding::Rkyv.content_type(), message.into_bytes()))
 }

@@ -14,8 +14,8 @@ use straightway_proxy::usage::{
     RouteUsage, UsageAmount, UsageKind, UsageLabel, UsageReport, UsageRow,
 };
 
-use super::messages::{AnswerBody, json};
-use super::query::{bad, number, parameters, unknown};
+use super::messages::{AnswerBody, json_response};
+use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::lookup::with_inventory;
 use crate::artifacts::row::{ArtifactList, ArtifactRow};
 use crate::auth::GuardedAction;
@@ -38,7 +38,7 @@ pub(super) async fn answer(
     let (parts, _) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default();
     match parts.method {
-        Method::GET | Method::HEAD => json(&list(node, &parts.headers, query).await?),
+        Method::GET | Method::HEAD => json_response(&list(node, &parts.headers, query).await?),
         Method::DELETE => delete(node, &parts.headers, query, requester).await,
         _ => Err(Problem::method("GET, HEAD, DELETE")),
     }
@@ -50,24 +50,26 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     let mut limit = DEFAULT_LIMIT;
     let mut has_files = false;
     // As in the live requests, only an admin learns who the clients are.
-    let shows_clients = node.tokens.judge(headers, GuardedAction::Manage).is_ok();
+    let shows_clients = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     for parameter in parameters(query) {
         match parameter? {
             ("name", value) => typed = value,
             ("search", value) => search = value.trim().to_lowercase(),
-            (name @ "limit", value) => limit = number(name, &value)?.min(MAX_LIMIT),
-            (name @ "files", value) => has_files = switch(name, &value)?,
-            (name @ "clients", value) if switch(name, &value)? && !shows_clients => {
+            (name @ "limit", value) => limit = parse_number(name, &value)?.min(MAX_LIMIT),
+            (name @ "files", value) => has_files = parse_bool(name, &value)?,
+            (name @ "clients", value) if parse_bool(name, &value)? && !shows_clients => {
                 return Err(Problem::unauthorized());
             }
             ("clients", _) => {}
-            (name, _) => return Err(unknown(name, "name, search, limit, files and clients")),
+            (name, _) => {
+                return Err(unknown_parameter(name, "name, search, limit, files and clients"));
+            }
         }
     }
     let name = (has_files || !typed.is_empty())
         .then(|| node.artifacts.required_name(&typed, !has_files))
         .transpose()?;
-    if node.proxied().is_none() {
+    if node.proxy().is_none() {
         return Ok(ArtifactList::default());
     }
     let name = match name {
@@ -81,10 +83,11 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         let all = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
         for name in name.map_or_else(all, |name| vec![name]) {
             inventory.each(&name, |artifact| {
-                if search.is_empty() || is_found_by(&artifact, &search) {
+                if search.is_empty() || matches_search(&artifact, &search) {
                     list.total += 1;
                     list.artifacts.extend(
-                        (list.total <= limit).then(|| ArtifactRow::of(artifact, has_files, &kept)),
+                        (list.total <= limit)
+                            .then(|| ArtifactRow::from_artifact(artifact, has_files, &kept)),
                     );
                 }
             })?;
@@ -107,7 +110,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     Ok(ArtifactList { missing_members, ..list })
 }
 
-fn is_found_by(artifact: &Artifact, search: &str) -> bool {
+fn matches_search(artifact: &Artifact, search: &str) -> bool {
     artifact.name.to_string().to_lowercase().contains(search)
         || artifact.versioned_name().to_string().to_lowercase() == search
 }
@@ -126,26 +129,26 @@ async fn delete(
     for parameter in parameters(query) {
         match parameter? {
             ("name", value) => typed = value,
-            (name @ "beginning", value) => is_beginning = switch(name, &value)?,
-            (name @ "soft", value) => soft = switch(name, &value)?,
-            (name @ "dry_run", value) => is_dry_run = switch(name, &value)?,
-            (name, _) => return Err(unknown(name, "name, beginning, soft and dry_run")),
+            (name @ "beginning", value) => is_beginning = parse_bool(name, &value)?,
+            (name @ "soft", value) => soft = parse_bool(name, &value)?,
+            (name @ "dry_run", value) => is_dry_run = parse_bool(name, &value)?,
+            (name, _) => return Err(unknown_parameter(name, "name, beginning, soft and dry_run")),
         }
     }
     let name = node.artifacts.required_name(&typed, is_beginning)?;
     if is_dry_run {
         let kept =
             if soft { KeptNames::default() } else { node.artifacts.preview_removal(&name).await? };
-        return json(&preview_document(&kept));
+        return json_response(&preview_document(&kept));
     }
     let token = requester.token.as_deref();
     let client = requester.client.map(tracing::field::display);
     tracing::info!(%name, is_beginning, soft, token, client, "purge");
-    json(&node.artifacts.remove(&name, soft, requester).await?)
+    json_response(&node.artifacts.remove(&name, soft, requester).await?)
 }
 
-fn switch(name: &str, value: &str) -> Result<bool, Problem> {
-    value.parse().map_err(|_| bad(format!("{name} is true or false")))
+fn parse_bool(name: &str, value: &str) -> Result<bool, Problem> {
+    value.parse().map_err(|_| bad_request(format!("{name} is true or false")))
 }
 
 /// Computes the `/api/du` report for an artifact name, with one row per repository. A blob that several repositories share is counted only

@@ -25,11 +25,12 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use super::keeps::member_token;
-use super::messages::{AnswerBody, json, read_json_up_to, text};
+use super::messages::{AnswerBody, json_response, read_json_up_to, text_response};
 use super::pulse::{Pulse, with_pulse};
-use super::query::{bad, parameters, unknown};
+use super::query::{bad_request, parameters, unknown_parameter};
 use crate::artifacts::export_fields::{
-    EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, WARNING,
+    EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER, MISSING_MEMBERS_HEADER,
+    WARNING_HEADER,
 };
 use crate::artifacts::stock::OfflineStock;
 use crate::auth::GuardedAction;
@@ -37,25 +38,25 @@ use crate::boxed;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
-use crate::warm::keep_time;
+use crate::warm::parse_keep_time;
 
 /// How long an import waits for its next bytes.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long to keep reading the request body after rejecting a bundle. Closing a connection with unread bytes can make the client lose the
 /// error response.
-const LINGER: Duration = Duration::from_secs(5);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limits concurrent imports and exports, because each may hold the manifests of a bundle in memory.
-static TRANSFERS: Semaphore = Semaphore::const_new(8);
+static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 
 /// Maximum size of an export request. It is large because the request may list every file of earlier bundles.
 const MAX_REQUEST_BYTES: usize = 96 << 20;
 /// Maximum number of artifact versions listed in a message to the user.
-const MAX_NAMED: usize = 50;
+const MAX_LISTED_VERSIONS: usize = 50;
 /// Maximum number of warning headers in an export response. Together with the headers that name omitted artifacts, they must stay below the
 /// clients' limit of 100 headers.
 const MAX_WARNINGS: usize = 30;
-const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
+const NOT_KEPT_WARNING: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
 
 /// The response to an import.
 #[derive(Serialize)]
@@ -96,24 +97,26 @@ pub(super) async fn export(
         pulse.beat();
         Ok(Frame::data(bytes))
     });
-    let mut response = text(StatusCode::OK, "application/x-tar", Bytes::new());
+    let mut response = text_response(StatusCode::OK, "application/x-tar", Bytes::new());
     let fields = response.headers_mut();
     fields.insert(CONTENT_LENGTH, bytes.into());
-    fields.insert(EXPORTED, artifacts.into());
-    fields.insert(LEFT_OUT, left_out.len().into());
-    for name in
-        left_out.iter().take(MAX_NAMED).filter_map(|name| encoded_path(name).try_into().ok())
+    fields.insert(EXPORTED_COUNT_HEADER, artifacts.into());
+    fields.insert(LEFT_OUT_COUNT_HEADER, left_out.len().into());
+    for name in left_out
+        .iter()
+        .take(MAX_LISTED_VERSIONS)
+        .filter_map(|name| encoded_path(name).try_into().ok())
     {
-        fields.append(LEFT_OUT_NAME, name);
+        fields.append(LEFT_OUT_NAME_HEADER, name);
     }
     if warnings.len() > MAX_WARNINGS {
         let more = warnings.split_off(MAX_WARNINGS).len();
         warnings.push(format!("and {more} more; export fewer artifacts at a time to see them"));
     }
     for text in warnings.iter().filter_map(|text| encoded_path(text).try_into().ok()) {
-        fields.append(WARNING, text);
+        fields.append(WARNING_HEADER, text);
     }
-    fields.insert(MISSING_MEMBERS, missing_members.len().into());
+    fields.insert(MISSING_MEMBERS_HEADER, missing_members.len().into());
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 
@@ -126,7 +129,10 @@ pub(super) async fn import(
     let (head, mut body) = request.into_parts();
     let answer =
         with_pulse(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
-    tokio::spawn(timeout(LINGER, async move { while let Some(Ok(_)) = body.frame().await {} }));
+    tokio::spawn(timeout(
+        LINGER_TIMEOUT,
+        async move { while let Some(Ok(_)) = body.frame().await {} },
+    ));
     answer
 }
 
@@ -145,15 +151,17 @@ async fn store(
             ("host", value) => operator.host = value,
             ("route", value) => operator.route = Some(value),
             ("blobs", value) if value == "true" => mode = ImportMode::Blobs,
-            ("blobs", _) => return Err(bad("blobs takes only true")),
+            ("blobs", _) => return Err(bad_request("blobs takes only true")),
             ("skip_missing", value) if value == "true" => skips_missing = true,
-            ("skip_missing", _) => return Err(bad("skip_missing takes only true")),
-            ("keep", value) => keep = Some(keep_time(&value).map_err(bad)?),
-            (name, _) => return Err(unknown(name, "host, route, keep, skip_missing and blobs")),
+            ("skip_missing", _) => return Err(bad_request("skip_missing takes only true")),
+            ("keep", value) => keep = Some(parse_keep_time(&value).map_err(bad_request)?),
+            (name, _) => {
+                return Err(unknown_parameter(name, "host, route, keep, skip_missing and blobs"));
+            }
         }
     }
     if keep == Some(KeepTime::Release) || keep.is_some() && mode == ImportMode::Blobs {
-        return Err(bad(
+        return Err(bad_request(
             "keep takes a time above 0 or forever, and needs names, so not blobs=true",
         ));
     }
@@ -165,7 +173,7 @@ async fn store(
         }
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
-    let before = if is_offline { Some(OfflineStock::take(node).await) } else { None };
+    let before = if is_offline { Some(OfflineStock::capture(node).await) } else { None };
     let request = ImportRequest { operator: &operator, requester, mode, keep, skips_missing };
     let stored = node.artifacts.import(proxy, request, bundle.boxed()).await;
     match &stored {
@@ -175,32 +183,34 @@ async fn store(
         Err(error) => tracing::warn!(%error, "an import has failed"),
     }
     let evicted = match before {
-        Some(Ok(before)) => before.evicted(node).await,
+        Some(Ok(before)) => before.find_evicted(node).await,
         Some(Err(cause)) => Err(cause),
         None => Ok(BTreeSet::new()),
     };
     let loss = eviction_warning(&evicted).inspect(|text| tracing::warn!("{text}"));
     // An import that fails has taken room too.
     let (report, kept) = stored.map_err(Problem::from).map_err(|problem| match &loss {
-        Some(loss) => problem.besides(loss),
+        Some(loss) => problem.append_detail(loss),
         None => problem,
     })?;
     let has_no_service = is_offline || report.artifacts.iter().any(|artifact| artifact.is_own);
     let is_at_risk = has_no_service && keep.is_none() && mode == ImportMode::Artifacts;
-    let short = kept.keeps.iter().filter_map(KeepSummary::warning).take(MAX_NAMED);
+    let short = kept.keeps.iter().filter_map(KeepSummary::warning).take(MAX_LISTED_VERSIONS);
     let warnings = loss
         .into_iter()
         .chain(skip_warning(&report.skipped))
-        .chain(is_at_risk.then(|| NOT_KEPT.to_owned()))
+        .chain(is_at_risk.then(|| NOT_KEPT_WARNING.to_owned()))
         .chain(short)
         .collect();
-    json(&ImportAnswer { report, evicted: evicted.unwrap_or_default(), warnings })
+    json_response(&ImportAnswer { report, evicted: evicted.unwrap_or_default(), warnings })
 }
 
 fn eviction_warning(evicted: &Result<BTreeSet<String>, String>) -> Option<String> {
     let advice = "enlarge the cache with --size, and import them again with --keep";
     Some(match evicted {
-        Ok(evicted) => format!("the import has evicted files of {}; {advice}", listed(evicted)?),
+        Ok(evicted) => {
+            format!("the import has evicted files of {}; {advice}", format_versions(evicted)?)
+        }
         Err(cause) => format!(
             "the node could not find out whether the import has evicted other artifacts ({cause}); check them with ls"
         ),
@@ -209,17 +219,18 @@ fn eviction_warning(evicted: &Result<BTreeSet<String>, String>) -> Option<String
 
 fn skip_warning(skipped: &BTreeSet<String>) -> Option<String> {
     let advice = "if you need one, import a bundle that has its files";
-    let names = listed(skipped)?;
+    let names = format_versions(skipped)?;
     Some(format!(
         "skipped versions that the node does not have and the update does not bring: {names}; {advice}"
     ))
 }
 
-/// The first [`MAX_NAMED`] versions as a list for a message. `None` if there are no versions.
-fn listed(versions: &BTreeSet<String>) -> Option<String> {
-    let mut names: Vec<_> = versions.iter().take(MAX_NAMED).cloned().collect();
+/// The first [`MAX_LISTED_VERSIONS`] versions as a list for a message. `None` if there are no versions.
+fn format_versions(versions: &BTreeSet<String>) -> Option<String> {
+    let mut names: Vec<_> = versions.iter().take(MAX_LISTED_VERSIONS).cloned().collect();
     names.extend(
-        (versions.len() > MAX_NAMED).then(|| format!("and {} more", versions.len() - MAX_NAMED)),
+        (versions.len() > MAX_LISTED_VERSIONS)
+            .then(|| format!("and {} more", versions.len() - MAX_LISTED_VERSIONS)),
     );
     (!names.is_empty()).then(|| names.join(", "))
 }
@@ -232,9 +243,9 @@ fn admit<'a>(
 ) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
     authorize(node, &head.headers, GuardedAction::Manage)?;
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
-    let proxy = node.proxied().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
+    let proxy = node.proxy().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
     let busy = |_| Problem::busy("too many imports and exports are running; try again later");
-    let permit = TRANSFERS.try_acquire().map_err(busy)?;
+    let permit = TRANSFER_PERMITS.try_acquire().map_err(busy)?;
     Ok((proxy, operator_of(node, &head.headers), permit))
 }
 

@@ -13,25 +13,25 @@ use super::data_folder;
 use crate::state::NodeState;
 
 /// Interval between checks that the cache files are still in place.
-const PERIOD: Duration = Duration::from_secs(2);
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval between checks for a stalled disk.
-const DISK_PERIOD: Duration = Duration::from_secs(1);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The message for a stalled disk, with its effects and the remedy.
-pub(super) const STALLED: &str = "the disk of the cache file does not answer: requests behind routes pass by the cache, and changes of \
+pub(super) const STALLED_MESSAGE: &str = "the disk of the cache file does not answer: requests behind routes pass by the cache, and changes of \
      objects are refused; thaw its file system, or check the device";
 
 /// Periodically checks that the disk responds, and logs when that changes. Runs until `stop` is signalled. This is a separate task because
-/// [`watch()`] blocks on a stalled disk.
+/// [`watch_files()`] blocks on a stalled disk.
 pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let mut stalled = None;
-    while timeout_at(next_check(DISK_PERIOD), stop.changed()).await.is_err() {
-        node.storage.check().await;
-        let disks = node.storage.reports();
+    while timeout_at(next_check(DISK_CHECK_INTERVAL), stop.changed()).await.is_err() {
+        node.storage.retire_failing_disks().await;
+        let disks = node.storage.disk_reports();
         let now = disks.iter().find(|disk| disk.is_stalled).map(|disk| disk.path.clone());
         match (std::mem::replace(&mut stalled, now), &stalled) {
-            (None, Some(path)) => tracing::error!(path = %path.display(), "{STALLED}"),
+            (None, Some(path)) => tracing::error!(path = %path.display(), "{STALLED_MESSAGE}"),
             (Some(path), None)
                 if disks.iter().any(|disk| disk.path == path && disk.fault.is_none()) =>
             {
@@ -44,8 +44,8 @@ pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<b
 
 /// Periodically checks that the cache files are still at their paths and that the data folder has room, and logs when that changes.
 /// Runs until `stop` is signalled.
-pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
-    let mut ticks = interval(PERIOD);
+pub(super) async fn watch_files(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
+    let mut ticks = interval(FILE_CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut unknown = false;
     loop {
@@ -54,7 +54,7 @@ pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>)
             _ = stop.changed() => return,
         }
         data_folder::check_space(&node).await;
-        match node.storage.look_for_files(report).await {
+        match node.storage.check_file_presence(log_presence_change).await {
             Ok(()) => unknown = false,
             Err(error) if !unknown => {
                 unknown = true;
@@ -65,9 +65,9 @@ pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>)
     }
 }
 
-fn report(path: &Path, before: Presence, now: Presence) {
+fn log_presence_change(path: &Path, before: Presence, now: Presence) {
     let path = path.display();
-    match (loss(before), loss(now)) {
+    match (loss_message(before), loss_message(now)) {
         (before, Some(loss)) if before != Some(loss) => tracing::error!(%path, "{loss}"),
         (Some(_), None) => tracing::info!(%path, "the cache file is back in its place"),
         _ => {}
@@ -81,7 +81,7 @@ pub(super) fn presence(disks: &[DiskReport]) -> Presence {
 }
 
 /// Returns a message that tells the operator what happened to the cache file and what to do. Returns `None` for [`Presence::InPlace`].
-pub(super) fn loss(found: Presence) -> Option<&'static str> {
+pub(super) fn loss_message(found: Presence) -> Option<&'static str> {
     match found {
         Presence::InPlace => None,
         Presence::Missing => Some(

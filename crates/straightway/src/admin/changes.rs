@@ -3,7 +3,7 @@ use http::HeaderMap;
 use straightway_artifacts::history::{ChangeList, HistoryRequest};
 use tokio::sync::Semaphore;
 
-use super::query::{bad, number, parameters, unknown};
+use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::auth::GuardedAction;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -12,7 +12,7 @@ use crate::state::NodeState;
 const DEFAULT_LIMIT: usize = 50;
 /// Limits how many requests hold a copy of the change history at once. The listener's connection limit bounds the number of waiting
 /// requests.
-static READERS: Semaphore = Semaphore::const_new(4);
+static READER_PERMITS: Semaphore = Semaphore::const_new(4);
 
 pub(super) async fn answer(
     node: &NodeState,
@@ -20,21 +20,22 @@ pub(super) async fn answer(
     query: &str,
 ) -> Result<ChangeList, Problem> {
     // As in the list of artifacts, only an admin learns who the clients are.
-    let shows_clients = node.tokens.judge(headers, GuardedAction::Manage).is_ok();
+    let shows_clients = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     let mut request =
         HistoryRequest { limit: DEFAULT_LIMIT, shows_clients, ..HistoryRequest::default() };
     for parameter in parameters(query) {
         let (name, value) = parameter?;
-        let is_on = || value.parse::<bool>().map_err(|_| bad(format!("{name} is true or false")));
+        let is_on =
+            || value.parse::<bool>().map_err(|_| bad_request(format!("{name} is true or false")));
         match name {
             "name" => value.trim().clone_into(&mut request.name),
             "exact" => request.is_exact = is_on()?,
-            "limit" => request.limit = number(name, &value)?,
+            "limit" => request.limit = parse_number(name, &value)?,
             "clients" if is_on()? && !shows_clients => return Err(Problem::unauthorized()),
             "clients" => {}
-            _ => return Err(unknown(name, "name, exact, limit and clients")),
+            _ => return Err(unknown_parameter(name, "name, exact, limit and clients")),
         }
     }
-    let _turn = READERS.acquire().await;
+    let _turn = READER_PERMITS.acquire().await;
     Ok(node.artifacts.history(request).await?)
 }

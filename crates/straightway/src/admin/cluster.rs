@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use straightway_cluster::{Cluster, JoinRole};
 
-use super::messages::{AnswerBody, json as answer_json, read_json};
+use super::messages::{AnswerBody, json_response, read_json};
 use super::pulse::with_pulse;
 use crate::http::authorize::require_token;
 use crate::http::problem::Problem;
@@ -19,9 +19,9 @@ use crate::objects::ObjectError;
 use crate::state::NodeState;
 
 /// The default lifetime of a ticket for joining the cluster.
-const LIFETIME: Duration = Duration::from_mins(15);
+const DEFAULT_TICKET_LIFETIME: Duration = Duration::from_mins(15);
 /// The maximum lifetime of a ticket for joining the cluster.
-const MAX_LIFETIME: Duration = Duration::from_hours(24);
+const MAX_TICKET_LIFETIME: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -52,17 +52,17 @@ pub(super) async fn answer(
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     match (action.as_str(), reads) {
         ("", true) => match node.cluster() {
-            Some(cluster) => answer_json(&cluster.status()),
-            None => answer_json(&json!({ "node": null, "leader": null, "members": [] })),
+            Some(cluster) => json_response(&cluster.status()),
+            None => json_response(&json!({ "node": null, "leader": null, "members": [] })),
         },
         ("", false) => Err(Problem::method("GET, HEAD")),
         ("/ticket" | "/add" | "/remove" | "/transfer", true) => Err(Problem::method("POST")),
         ("/ticket", false) => {
-            let cluster = permitted(node, &request)?;
-            ticket(cluster, read_json(request).await?).await
+            let cluster = authorized_cluster(node, &request)?;
+            issue_ticket(cluster, read_json(request).await?).await
         }
         ("/add" | "/remove" | "/transfer", false) => {
-            let cluster = permitted(node, &request)?;
+            let cluster = authorized_cluster(node, &request)?;
             let connection = request.extensions().clone();
             let Member { id } = read_json(request).await?;
             let done = match action.as_str() {
@@ -74,7 +74,7 @@ pub(super) async fn answer(
                 _ => cluster.transfer(id).await,
             };
             done.map_err(ObjectError::from)?;
-            answer_json(&cluster.status())
+            json_response(&cluster.status())
         }
         _ => Err(Problem::new(
             StatusCode::NOT_FOUND,
@@ -84,16 +84,20 @@ pub(super) async fn answer(
 }
 
 /// Checks the request's token and returns the cluster. Fails with 404 if the node is not in a cluster.
-fn permitted<'a>(node: &'a NodeState, request: &Request<Incoming>) -> Result<&'a Cluster, Problem> {
+fn authorized_cluster<'a>(
+    node: &'a NodeState,
+    request: &Request<Incoming>,
+) -> Result<&'a Cluster, Problem> {
     require_token(node, request.headers())?;
     let detail = "this node is in no cluster; start it with --cluster, or with --join TICKET";
     node.cluster().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, detail))
 }
 
-async fn ticket(cluster: &Cluster, wanted: Wanted) -> Result<Response<AnswerBody>, Problem> {
-    let lifetime = wanted.lifetime_s.map_or(LIFETIME, Duration::from_secs);
-    if lifetime > MAX_LIFETIME {
-        let detail = format!("the lifetime of a ticket is at most {} s", MAX_LIFETIME.as_secs());
+async fn issue_ticket(cluster: &Cluster, wanted: Wanted) -> Result<Response<AnswerBody>, Problem> {
+    let lifetime = wanted.lifetime_s.map_or(DEFAULT_TICKET_LIFETIME, Duration::from_secs);
+    if lifetime > MAX_TICKET_LIFETIME {
+        let detail =
+            format!("the lifetime of a ticket is at most {} s", MAX_TICKET_LIFETIME.as_secs());
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
     let role = match wanted.role {
@@ -101,5 +105,5 @@ async fn ticket(cluster: &Cluster, wanted: Wanted) -> Result<Response<AnswerBody
         Some(Role::Voter) | None => JoinRole::Voter,
     };
     let ticket = cluster.ticket(lifetime, role).await.map_err(ObjectError::from)?;
-    answer_json(&json!({ "ticket": ticket.to_string(), "expires_ms": ticket.expires_ms }))
+    json_response(&json!({ "ticket": ticket.to_string(), "expires_ms": ticket.expires_ms }))
 }

@@ -5,7 +5,7 @@ use http::header::{
 };
 use http::{HeaderValue, Response};
 
-use super::messages::{AnswerBody, full};
+use super::messages::{AnswerBody, full_body};
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -13,7 +13,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
 /// The Content Security Policy: no resources of other sites, no inline scripts, no embedding in other pages.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
+const DASHBOARD_CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 /// Builds the entries of [`FILES`] from file names in the `dashboard` folder. Each file is served under its name.
@@ -42,12 +42,12 @@ const FILES: &[(&str, &str, &str)] = files! {
 pub(super) fn file(path: &str) -> Option<Response<AnswerBody>> {
     let path = if path == "/" { "/index.html" } else { path };
     let &(_, content_type, text) = FILES.iter().find(|(known, ..)| *known == path)?;
-    let mut response = Response::new(full(Bytes::from_static(text.as_bytes())));
+    let mut response = Response::new(full_body(Bytes::from_static(text.as_bytes())));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     // Not cached, because the next version of the program may have other files.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(DASHBOARD_CSP));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     Some(response)

@@ -10,7 +10,7 @@ use crate::state::NodeState;
 const MIN_FREE_BYTES: u64 = 32 << 20;
 
 /// The message for a full data folder, with its effects and the remedy.
-pub(super) const FULL: &str = "the disk of the data folder is full or nearly so, and without space this member stops and cannot start \
+pub(super) const FULL_MESSAGE: &str = "the disk of the data folder is full or nearly so, and without space this member stops and cannot start \
      again; make room on that disk without deleting the files in --data-dir";
 
 /// Updates [`NodeState::is_data_folder_full`] on a member, and logs when it changes.
@@ -32,7 +32,7 @@ pub(super) async fn check_space(node: &NodeState) {
     // Some file systems report no size at all.
     let is_full = mount.f_blocks > 0 && free_bytes < MIN_FREE_BYTES;
     match (node.is_data_folder_full.swap(is_full, Ordering::Relaxed), is_full) {
-        (false, true) => tracing::warn!(%path, free_bytes, "{FULL}"),
+        (false, true) => tracing::warn!(%path, free_bytes, "{FULL_MESSAGE}"),
         (true, false) => tracing::info!(%path, "the data folder has room again"),
         _ => {}
     }

@@ -5,18 +5,18 @@ use serde::Serialize;
 use straightway_proxy::usage::{MAX_ROWS, UsageReport};
 
 use super::artifacts;
-use super::query::{number, parameters, unknown};
-use crate::artifacts::lookup::name_unless_key;
+use super::query::{parameters, parse_number, unknown_parameter};
+use crate::artifacts::lookup::parse_name_unless_key;
 use crate::http::problem::Problem;
 use crate::objects::cluster::questions::MissingMember;
-use crate::objects::cluster::usage::surveys;
+use crate::objects::cluster::usage::collect_surveys;
 use crate::objects::usage::{SurveyScope, survey};
 use crate::state::NodeState;
 
 /// Number of rows in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
 /// Timeout for measuring the disk usage, including the wait for earlier requests to finish.
-const PATIENCE: Duration = Duration::from_mins(1);
+const USAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The response to `/api/du`.
 #[derive(Debug, Serialize)]
@@ -31,19 +31,19 @@ pub(super) struct UsageAnswer {
 /// Handles `/api/du` with the given query string.
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<UsageAnswer, Problem> {
     let (wanted, limit) = parse(query)?;
-    if let Some(name) = name_unless_key(node, &wanted.0, true).await? {
+    if let Some(name) = parse_name_unless_key(node, &wanted.0, true).await? {
         let (usage, missing_members) = artifacts::usage(node, name, limit).await?;
         return Ok(UsageAnswer { usage, missing_members });
     }
     let surveying = async {
         if let Some(cluster) = node.cluster() {
-            return surveys(cluster, wanted).await;
+            return collect_surveys(cluster, wanted).await;
         }
-        let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+        let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
         let report = survey(node.storage.clone(), routes, wanted, SurveyScope::All).await?;
         Ok((vec![report], Vec::new()))
     };
-    let surveyed = tokio::time::timeout(PATIENCE, surveying).await.map_err(|_| {
+    let surveyed = tokio::time::timeout(USAGE_TIMEOUT, surveying).await.map_err(|_| {
         Problem::busy("counting the objects takes too long; try a longer prefix, or check the disk")
     })?;
     let (surveys, missing_members) = surveyed.map_err(Problem::busy)?;
@@ -59,8 +59,8 @@ fn parse(query: &str) -> Result<((String, String), usize), Problem> {
         match parameter? {
             ("prefix", value) => prefix = value,
             ("host", value) => host = value,
-            (name @ "limit", value) => limit = number(name, &value)?,
-            (name, _) => return Err(unknown(name, "prefix, host and limit")),
+            (name @ "limit", value) => limit = parse_number(name, &value)?,
+            (name, _) => return Err(unknown_parameter(name, "prefix, host and limit")),
         }
     }
     Ok(((prefix, host), limit.clamp(1, MAX_ROWS)))

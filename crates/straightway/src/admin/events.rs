@@ -28,7 +28,7 @@ use straightway_codec::{Agreed, Encoding, JSON_SUBPROTOCOL};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::messages::{AnswerBody, full};
+use super::messages::{AnswerBody, full_body};
 use super::origin;
 use super::pulse::Pulse;
 use crate::auth::GuardedAction;
@@ -43,7 +43,7 @@ use crate::state::NodeState;
 /// cannot set headers on a WebSocket.
 const BEARER_SUBPROTOCOL: &str = "straightway.bearer.";
 /// Maximum number of events in one body chunk of an event stream.
-const STREAM_BATCH: usize = 64;
+const MAX_EVENTS_PER_CHUNK: usize = 64;
 /// The header with the feed position (`EPOCH-OFFSET`) after which a stream resumes. Clients learn the position from the `id` of server-sent
 /// events, or from this header in the WebSocket upgrade response.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -63,21 +63,22 @@ pub(super) fn answer(
     if !is_allowed(node, headers, GuardedAction::List("/")) {
         return Err(Problem::unauthorized());
     }
-    let (wanted, mut requests) =
-        from_query(request.uri().query().unwrap_or_default()).map_err(|e| bad(e.to_string()))?;
+    let (wanted, mut requests) = from_query(request.uri().query().unwrap_or_default())
+        .map_err(|e| bad_request(e.to_string()))?;
     if let Some(filter) = &mut requests {
         filter.is_admin = is_allowed(node, headers, GuardedAction::Manage);
     }
-    let upgrades = list(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
+    let upgrades =
+        header_items(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
     if upgrades {
         return upgrade(Source::new(node, requests)?, request, wanted, peer, permit);
     }
-    if list(headers, &ACCEPT).any(|range| range.starts_with("text/event-stream")) {
+    if header_items(headers, &ACCEPT).any(|range| range.starts_with("text/event-stream")) {
         let pulse = request.extensions().get::<Arc<Pulse>>().cloned().unwrap_or_default();
-        return stream(Source::new(node, requests)?, headers, &wanted, pulse, permit);
+        return start_event_stream(Source::new(node, requests)?, headers, &wanted, pulse, permit);
     }
     let detail = "ask for a WebSocket (Upgrade: websocket), or for Accept: text/event-stream";
-    Err(Problem::upgrade("websocket", detail))
+    Err(Problem::upgrade_required("websocket", detail))
 }
 
 /// The feed that a client has asked for.
@@ -90,7 +91,7 @@ impl Source {
     fn new(node: &Arc<NodeState>, requests: Option<RequestFilter>) -> Result<Self, Problem> {
         let node = node.clone();
         let Some(filter) = requests else { return Ok(Self { node, requests: None }) };
-        let feed = node.feed.of_requests().map_err(|error| Problem::busy(error.to_string()))?;
+        let feed = node.feed.request_feed().map_err(|error| Problem::busy(error.to_string()))?;
         let feed = feed.ok_or_else(|| Problem::busy("the node is stopping"))?;
         Ok(Self { node, requests: Some((feed, filter)) })
     }
@@ -101,14 +102,14 @@ impl Source {
 
     fn filter(&self, wanted: &Subscribe) -> Result<Filter, Problem> {
         match &self.requests {
-            Some((_, filter)) => Ok(Filter::of_requests(filter.clone())),
-            None => Filter::of(wanted).map_err(|error| bad(error.to_string())),
+            Some((_, filter)) => Ok(Filter::for_requests(filter.clone())),
+            None => Filter::of(wanted).map_err(|error| bad_request(error.to_string())),
         }
     }
 
     /// Makes the node publish the HTTP requests that match this client's filter. Returns `Ok(None)` if the client did not subscribe to
     /// requests. Determine the client's start offset before this call, so that it misses no event.
-    fn watcher(&self) -> Result<Option<RequestWatcher>, Problem> {
+    fn watch_requests(&self) -> Result<Option<RequestWatcher>, Problem> {
         let Some((_, filter)) = &self.requests else { return Ok(None) };
         let watcher = self.node.feed.add_watcher(filter);
         watcher.map(Some).ok_or_else(|| Problem::busy("too many clients watch requests"))
@@ -121,22 +122,26 @@ impl Source {
         let fallback = self.feed().fallback();
         if self.requests.is_none() {
             return fallback.negotiate(offers).ok_or_else(|| {
-                bad("none of these subprotocols is spoken; offer straightway.v1.json or straightway.v1.rkyv")
+                bad_request("none of these subprotocols is spoken; offer straightway.v1.json or straightway.v1.rkyv")
             });
         }
         let json =
             Agreed { subprotocol: Some(JSON_SUBPROTOCOL), encoding: Encoding::Json, zstd: false };
         let agreed = fallback.negotiate_among(&[json], offers);
-        agreed.ok_or_else(|| bad("requests are sent only as JSON; offer straightway.v1.json"))
+        agreed
+            .ok_or_else(|| bad_request("requests are sent only as JSON; offer straightway.v1.json"))
     }
 }
 
-fn bad(detail: impl Into<String>) -> Problem {
+fn bad_request(detail: impl Into<String>) -> Problem {
     Problem::new(StatusCode::BAD_REQUEST, detail)
 }
 
 /// Iterates over the comma-separated items in all headers called `name`.
-fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + Clone {
+fn header_items<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a str> + Clone {
     let lines: Vec<&str> =
         headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect();
     lines.into_iter().flat_map(tokens)
@@ -145,13 +150,13 @@ fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &
 /// Checks the request's token, which may also be sent as a WebSocket subprotocol. If the node has any tokens, the feed requires a token,
 /// because events reveal object keys.
 fn is_allowed(node: &NodeState, headers: &HeaderMap, act: GuardedAction<'_>) -> bool {
-    let hidden = offered_tokens(headers).any(|shown| node.tokens.allow(&shown, act));
-    hidden || node.tokens.judge(headers, act).is_ok()
+    let hidden = offered_tokens(headers).any(|shown| node.tokens.secret_allows(&shown, act));
+    hidden || node.tokens.authorize(headers, act).is_ok()
 }
 
 /// Returns the bearer tokens that the client sent as WebSocket subprotocols.
 fn offered_tokens(headers: &HeaderMap) -> impl Iterator<Item = Vec<u8>> {
-    let offered: Vec<Vec<u8>> = list(headers, &SEC_WEBSOCKET_PROTOCOL)
+    let offered: Vec<Vec<u8>> = header_items(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter_map(|offer| offer.strip_prefix(BEARER_SUBPROTOCOL))
         .filter_map(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok())
         .collect();
@@ -167,24 +172,24 @@ fn upgrade(
 ) -> Result<Response<AnswerBody>, Problem> {
     let headers = request.headers();
     let connection_upgrades =
-        list(headers, &CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
+        header_items(headers, &CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
     if request.version() != Version::HTTP_11 || !connection_upgrades {
-        return Err(bad("a WebSocket begins with HTTP/1.1 and Connection: Upgrade"));
+        return Err(bad_request("a WebSocket begins with HTTP/1.1 and Connection: Upgrade"));
     }
     if headers.get(SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
         let version = HeaderValue::from_static("13");
-        return Err(Problem::upgrade("websocket", "only version 13 is spoken here")
+        return Err(Problem::upgrade_required("websocket", "only version 13 is spoken here")
             .with(SEC_WEBSOCKET_VERSION, version));
     }
     let key = headers.get(SEC_WEBSOCKET_KEY).and_then(|key| key.to_str().ok()).unwrap_or_default();
-    check_key(key).map_err(|error| bad(error.to_string()))?;
-    let offers = list(headers, &SEC_WEBSOCKET_PROTOCOL)
+    check_key(key).map_err(|error| bad_request(error.to_string()))?;
+    let offers = header_items(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter(|offer| !offer.starts_with(BEARER_SUBPROTOCOL));
     let agreed = source.negotiate(offers)?;
     // A browser that offers subprotocols closes the connection unless the answer selects one of them, even if the only one is the
     // token.
     let subprotocol = agreed.subprotocol.map(HeaderValue::from_static).or_else(|| {
-        let token = list(headers, &SEC_WEBSOCKET_PROTOCOL).next()?;
+        let token = header_items(headers, &SEC_WEBSOCKET_PROTOCOL).next()?;
         let mut value = HeaderValue::from_str(token).ok()?;
         value.set_sensitive(true);
         Some(value)
@@ -198,10 +203,10 @@ fn upgrade(
     let reserved = source.feed().reserve_for(source.filter(&wanted)?, peer);
     let mut reserved =
         reserved.ok_or_else(|| Problem::busy("there is no room for another subscriber"))?;
-    reserved.keep(source.watcher()?);
+    reserved.set_watcher(source.watch_requests()?);
     reserved.set_permit(permit);
     let upgrading = hyper::upgrade::on(&mut request);
-    let mut response = Response::new(full(Bytes::new()));
+    let mut response = Response::new(full_body(Bytes::new()));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let answer = response.headers_mut();
     answer.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -216,13 +221,13 @@ fn upgrade(
         answer.insert(SEC_WEBSOCKET_EXTENSIONS, HeaderValue::from_static(deflate));
     }
     // JSON connections have no greeting that contains the position.
-    let place = format!("{}-{}", source.feed().epoch(), reserved.since().saturating_sub(1));
+    let place = format!("{}-{}", source.feed().epoch(), reserved.start_offset().saturating_sub(1));
     if let Ok(place) = HeaderValue::try_from(place) {
         answer.insert(LAST_EVENT_ID, place);
     }
     let deflate = deflate.is_some();
     boxed::spawn(async move {
-        match take_over(upgrading).await {
+        match take_upgraded_socket(upgrading).await {
             Ok((stream, unread)) => {
                 let subscriber = Subscriber { stream, unread, agreed, deflate, wanted };
                 source.feed().join(reserved, subscriber);
@@ -236,7 +241,7 @@ fn upgrade(
 }
 
 /// Takes an upgraded connection from hyper. Returns its socket, and the bytes that were read after the request.
-async fn take_over(
+async fn take_upgraded_socket(
     upgrading: OnUpgrade,
 ) -> Result<(std::net::TcpStream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
     let upgraded: Upgraded = upgrading.await?;
@@ -247,7 +252,7 @@ async fn take_over(
 }
 
 /// Starts a response of server-sent events. In each event, `id` is `EPOCH-OFFSET`, `event` is the kind, and `data` is the JSON.
-fn stream(
+fn start_event_stream(
     source: Source,
     headers: &HeaderMap,
     wanted: &Subscribe,
@@ -276,7 +281,9 @@ fn stream(
         None if source.requests.is_some() => (feed.head(), GapReason::Lagging),
         None => (feed.head(), GapReason::Expired),
     };
-    let seat = feed.stream().ok_or_else(|| Problem::busy("there is no room for another stream"))?;
+    let seat = feed
+        .reserve_stream()
+        .ok_or_else(|| Problem::busy("there is no room for another stream"))?;
     let reading = Reading {
         filter,
         cursor,
@@ -287,7 +294,7 @@ fn stream(
         pulse,
         permit,
         _seat: seat,
-        _watcher: source.watcher()?,
+        _watcher: source.watch_requests()?,
         source,
     };
     let pieces = futures_util::stream::unfold(reading, |mut reading| async move {
@@ -327,47 +334,47 @@ impl Reading {
         loop {
             self.head.borrow_and_update();
             if self.source.feed().is_stopping()
-                || self.permit.as_ref().is_some_and(FeedPermit::is_withdrawn)
+                || self.permit.as_ref().is_some_and(FeedPermit::is_revoked)
             {
                 return None;
             }
-            let (piece, more) = self.gather();
+            let (piece, more) = self.format_batch();
             if !piece.is_empty() {
                 return Some(piece);
             }
             // An id without data triggers no event in the browser, but the client resumes from it.
             let place = self.cursor.saturating_sub(1);
             if self.sent_position.is_none() {
-                return Some(self.tell(place));
+                return Some(self.announce_position(place));
             }
             if more {
                 tokio::task::yield_now().await;
-            } else if self.changed_within(heartbeat).await.is_none() {
-                return Some(self.tell(place));
+            } else if self.wait_for_change(heartbeat).await.is_none() {
+                return Some(self.announce_position(place));
             }
         }
     }
 
-    fn tell(&mut self, place: u64) -> Bytes {
+    fn announce_position(&mut self, place: u64) -> Bytes {
         self.sent_position = Some(place);
         Bytes::from(format!("id: {}-{place}\n\n", self.source.feed().epoch()))
     }
 
-    async fn changed_within(&mut self, time: Duration) -> Option<()> {
+    async fn wait_for_change(&mut self, time: Duration) -> Option<()> {
         tokio::time::timeout(time, self.head.changed()).await.ok()?.ok()
     }
 
     /// Formats the next batch of events as server-sent events. The flag is true if the batch was full, so more events may be pending.
-    fn gather(&mut self) -> (Bytes, bool) {
+    fn format_batch(&mut self) -> (Bytes, bool) {
         let feed = self.source.feed();
         let mut out = BytesMut::new();
-        let batch = feed.read(self.cursor, STREAM_BATCH);
+        let batch = feed.read(self.cursor, MAX_EVENTS_PER_CHUNK);
         if let Some((from, to)) = batch.gap {
             let gap = serde_json::json!({
                 "offset": to, "kind": "gap", "key": "", "node": feed.node(),
                 "timestamp": crate::clock::now_ms(), "from": from, "to": to, "reason": std::mem::replace(&mut self.why, GapReason::Lagging),
             });
-            put(
+            write_event(
                 &mut out,
                 feed.epoch(),
                 to.saturating_sub(1),
@@ -378,33 +385,33 @@ impl Reading {
         for slot in &batch.slots {
             let lives = slot.expires_ms.is_none_or(|end| crate::clock::now_ms() < end);
             if lives && self.filter.matches(slot) {
-                put(
+                write_event(
                     &mut out,
                     feed.epoch(),
                     slot.offset,
                     slot.kind_name(),
-                    &slot.text(feed.forms()),
+                    &slot.text(feed.encoder()),
                 );
             }
         }
         self.cursor = batch.next;
         if self.filter.wants(Kind::Stats)
-            && batch.slots.len() < STREAM_BATCH
+            && batch.slots.len() < MAX_EVENTS_PER_CHUNK
             && let Some(slot) = feed.newer_stats(&mut self.stats_seen)
         {
             // No id, because clients do not resume from statistics.
             out.put_slice(b"event: stats\ndata: ");
-            out.put_slice(&slot.text(feed.forms()));
+            out.put_slice(&slot.text(feed.encoder()));
             out.put_slice(b"\n\n");
         }
         if !out.is_empty() {
             self.sent_position = Some(self.cursor.saturating_sub(1));
         }
-        (out.freeze(), batch.slots.len() == STREAM_BATCH)
+        (out.freeze(), batch.slots.len() == MAX_EVENTS_PER_CHUNK)
     }
 }
 
-fn put(out: &mut BytesMut, epoch: u64, offset: u64, kind: &str, text: &[u8]) {
+fn write_event(out: &mut BytesMut, epoch: u64, offset: u64, kind: &str, text: &[u8]) {
     out.put_slice(format!("id: {epoch}-{offset}\nevent: {kind}\ndata: ").as_bytes());
     out.put_slice(text);
     out.put_slice(b"\n\n");

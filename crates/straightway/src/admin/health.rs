@@ -9,16 +9,16 @@ use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
 
-use super::cache_watch::{STALLED, loss};
+use super::cache_watch::{STALLED_MESSAGE, loss_message};
 use super::data_folder;
 use crate::config::units::human_duration;
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 use crate::state::TroubleCounts;
 
 /// Maximum number of keeps (sets of files protected from eviction) whose lost files are reported individually.
-const MAX_NAMED_KEEPS: usize = 100;
+const MAX_LISTED_LOSSES: usize = 100;
 /// Maximum number of keeps (sets of files protected from eviction) listed in one message about missing replicas.
-const MAX_SHORT_KEEPS: usize = 10;
+const MAX_LISTED_SHORTAGES: usize = 10;
 
 /// A node's overall health. The discriminants are the values of the health metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,27 +123,27 @@ impl ReasonKind {
 
 impl Health {
     /// Evaluates a node's health from `signs`.
-    pub(super) fn of(signs: HealthSigns<'_>) -> Self {
+    pub(super) fn evaluate(signs: HealthSigns<'_>) -> Self {
         let mut health = Self::default();
         if signs.is_draining {
             let text = "the node is shutting down, and takes no new connections; send clients to another one";
             health.add(HealthStatus::Failing, ReasonKind::Draining, "", text);
         }
-        health.judge_cache(signs);
+        health.check_cache(signs);
         if let Some(folder) = signs.full_data_folder {
             let path = folder.to_string_lossy();
-            health.add(HealthStatus::Degraded, ReasonKind::Disk, &path, data_folder::FULL);
+            health.add(HealthStatus::Degraded, ReasonKind::Disk, &path, data_folder::FULL_MESSAGE);
         }
-        health.judge_keeps(signs.losses);
+        health.check_keeps(signs.losses);
         if let Some(cluster) = signs.cluster {
-            health.judge_cluster(cluster);
+            health.check_cluster(cluster);
             if signs.is_in_doubt {
                 let text = "this member may have missed purges, and serves no stored response until it has read the cluster's ledger; \
                             if that lasts, start the other members";
                 health.add(HealthStatus::Degraded, ReasonKind::Lease, "", text);
             }
         }
-        health.judge_replicas(signs.shortages);
+        health.check_replicas(signs.shortages);
         for stats in signs.origins {
             if let Some(outage) = stats.outage {
                 let status =
@@ -152,7 +152,7 @@ impl Health {
                     status,
                     ReasonKind::Origin,
                     &stats.origin,
-                    &of_outage(&stats.origin, outage),
+                    &describe_outage(&stats.origin, outage),
                 );
             }
         }
@@ -184,16 +184,16 @@ impl Health {
         });
     }
 
-    fn judge_cache(&mut self, signs: HealthSigns<'_>) {
+    fn check_cache(&mut self, signs: HealthSigns<'_>) {
         // One of several disks costs only its share.
         let of_loss =
             if signs.disks.len() > 1 { HealthStatus::Degraded } else { HealthStatus::Failing };
         for disk in signs.disks {
             let path = &disk.path.to_string_lossy();
             if disk.is_stalled {
-                self.add(HealthStatus::Failing, ReasonKind::Disk, path, STALLED);
+                self.add(HealthStatus::Failing, ReasonKind::Disk, path, STALLED_MESSAGE);
             }
-            if let Some(text) = loss(disk.presence) {
+            if let Some(text) = loss_message(disk.presence) {
                 self.add(of_loss, ReasonKind::Disk, path, text);
             }
             if let Some(why) = &disk.fault {
@@ -227,7 +227,7 @@ impl Health {
             );
         }
         if damaged > 0 {
-            let objects = counted(damaged, "damaged object");
+            let objects = count_with_noun(damaged, "damaged object");
             let text = format!("the node recently dropped {objects} from the cache file; {check}");
             self.add(
                 HealthStatus::Degraded,
@@ -240,7 +240,7 @@ impl Health {
             let text = format!(
                 "the index is full, so the node recently evicted {} regardless of free space; raise --index-memory, or add a \
                  further cache file",
-                counted(index_evictions, "object")
+                count_with_noun(index_evictions, "object")
             );
             self.add(
                 HealthStatus::Degraded,
@@ -251,8 +251,8 @@ impl Health {
         }
     }
 
-    fn judge_keeps(&mut self, losses: &[KeepLoss]) {
-        for KeepLoss { name, files, is_unrouted, .. } in losses.iter().take(MAX_NAMED_KEEPS) {
+    fn check_keeps(&mut self, losses: &[KeepLoss]) {
+        for KeepLoss { name, files, is_unrouted, .. } in losses.iter().take(MAX_LISTED_LOSSES) {
             let text = if name == DAMAGED_LEDGER {
                 format!(
                     "both copies of the ledger are damaged, so the node does not know its keeps and own models; all their files stay protected. \
@@ -263,17 +263,17 @@ impl Health {
                     "{name} is kept, but no route leads to its files; restore the route with its path and origin"
                 )
             } else {
-                let files = counted(files, "kept file");
+                let files = count_with_noun(files, "kept file");
                 format!(
                     "{name} has lost {files}; bring back a disk or member that is away, or import or warm it again"
                 )
             };
             self.add(HealthStatus::Degraded, ReasonKind::Keep, name, &text);
         }
-        if let Some(more @ 1..) = losses.len().checked_sub(MAX_NAMED_KEEPS) {
+        if let Some(more @ 1..) = losses.len().checked_sub(MAX_LISTED_LOSSES) {
             let text = format!(
                 "files of {} are lost too; straightway ls KIND: shows them",
-                counted(more, "further keep")
+                count_with_noun(more, "further keep")
             );
             self.add(HealthStatus::Degraded, ReasonKind::Keep, "", &text);
         }
@@ -281,7 +281,7 @@ impl Health {
 
     /// Reports kept files that have too few replicas. Adds one report per cause (lack of space, or any other) instead of one per keep,
     /// because a single absent member affects nearly all keeps.
-    fn judge_replicas(&mut self, shortages: &[(String, ReplicaShortage)]) {
+    fn check_replicas(&mut self, shortages: &[(String, ReplicaShortage)]) {
         for lacks_room in [true, false] {
             let mut short: Vec<_> = shortages
                 .iter()
@@ -289,19 +289,21 @@ impl Health {
                 .collect();
             short.sort_by_key(|(_, shortage)| shortage.replicas);
             let Some((subject, worst)) = short.first() else { continue };
-            let named = short.iter().take(MAX_SHORT_KEEPS);
+            let named = short.iter().take(MAX_LISTED_SHORTAGES);
             let mut parts: Vec<_> =
                 named.map(|(name, shortage)| format!("{name} has {shortage}")).collect();
             if let more @ 1.. = short.len() - parts.len() {
-                parts
-                    .push(format!("and replicas of {} are missing", counted(more, "further keep")));
+                parts.push(format!(
+                    "and replicas of {} are missing",
+                    count_with_noun(more, "further keep")
+                ));
             }
             let text = format!("the keep {}, because {}", parts.join(", "), worst.advice());
             self.add(HealthStatus::Degraded, ReasonKind::Replicas, subject, &text);
         }
     }
 
-    fn judge_cluster(&mut self, cluster: &ClusterSigns) {
+    fn check_cluster(&mut self, cluster: &ClusterSigns) {
         if !cluster.has_leader {
             let text = "this member knows of no leader, so stores and purges fail; start a majority of the voters, and check the \
                         network between them";
@@ -321,7 +323,10 @@ impl Health {
     }
 }
 
-fn of_outage(origin: &str, Outage { fault, requests, age, is_mirrored, .. }: Outage) -> String {
+fn describe_outage(
+    origin: &str,
+    Outage { fault, requests, age, is_mirrored, .. }: Outage,
+) -> String {
     let is_folder = origin.starts_with('/');
     let (what, advice) = match fault {
         _ if is_folder => ("cannot be read", "check that the folder is mounted and readable"),
@@ -434,7 +439,7 @@ mod tests {
             (HealthSigns { cluster: Some(&behind), ..well }, "failing lease="),
             (HealthSigns { cluster: Some(&alone), ..well }, "failing leader= lease= member=2"),
         ] {
-            let health = Health::of(signs).to_json();
+            let health = Health::evaluate(signs).to_json();
             let text = |value: &Value| value.as_str().expect("a text").to_owned();
             let mut found = vec![text(&health["status"])];
             for reason in health["reasons"].as_array().expect("a list") {

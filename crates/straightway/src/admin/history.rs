@@ -24,29 +24,29 @@ use crate::http::problem::Problem;
 use crate::state::NodeState;
 
 /// Time between samples.
-const PERIOD: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of recent samples retained. They cover two hours and take less than 600 KiB.
-const SAMPLES: usize = 1440;
+const MAX_SAMPLES: usize = 1440;
 /// Older samples are combined into periods of this length.
-const LONG_PERIOD: Duration = Duration::from_mins(5);
+const LONG_SAMPLE_INTERVAL: Duration = Duration::from_mins(5);
 /// Number of older, combined samples retained. They extend the history to one day and take 110 KiB.
-const LONG_SAMPLES: usize = 265;
+const MAX_LONG_SAMPLES: usize = 265;
 /// Maximum time range that a history request may ask for, in seconds.
 const MAX_RANGE_S: u64 = 86_400;
 /// Interval between snapshots of the per-origin and per-route counters.
-const RECORD_EVERY_MS: u64 = 300_000;
+const RECORD_INTERVAL_MS: u64 = 300_000;
 /// Number of recent snapshots of the per-origin and per-route counters to retain. They span two hours.
-const RECORDS: usize = 25;
+const MAX_RECORDS: usize = 25;
 /// Interval between the counter snapshots that are retained for longer than two hours.
-const OLD_RECORD_EVERY_MS: u64 = 3_600_000;
+const OLD_RECORD_INTERVAL_MS: u64 = 3_600_000;
 /// Number of hourly counter snapshots retained. They extend the history to one day.
-const OLD_RECORDS: usize = 24;
+const MAX_OLD_RECORDS: usize = 24;
 /// Maximum number of data points per time series in a response.
-const POINTS: u64 = 120;
+const MAX_POINTS: u64 = 120;
 /// The time range of a response, in seconds, if the request does not specify a range.
 const DEFAULT_RANGE_S: u64 = 3600;
 /// Minimum period that the `now` field of a response covers.
-const NOW: Duration = Duration::from_secs(5);
+const MIN_LATEST_PERIOD: Duration = Duration::from_secs(5);
 
 /// The node's statistics over the last day.
 #[derive(Debug, Default)]
@@ -106,28 +106,28 @@ pub(super) async fn run(
     history: Arc<StatsHistory>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             _ = stop.changed() => return,
         }
-        let moment = Moment::take(&node);
-        history.0.lock().keep(moment);
+        let moment = Moment::capture(&node);
+        history.0.lock().add_sample(moment);
     }
 }
 
 impl StatsHistory {
     /// Handles `/api/history` with the given query string.
     pub(super) fn answer(&self, node: &NodeState, query: &str) -> Result<HistoryAnswer, Problem> {
-        let range_s = range_s(query)?;
-        let moment = Moment::take(node);
+        let range_s = parse_range_s(query)?;
+        let moment = Moment::capture(node);
         Ok(self.0.lock().answer(range_s, &moment))
     }
 }
 
-fn range_s(query: &str) -> Result<u64, Problem> {
+fn parse_range_s(query: &str) -> Result<u64, Problem> {
     let known = 60..=MAX_RANGE_S;
     match query.strip_prefix("range_s=").map(str::parse) {
         None if query.is_empty() => Ok(DEFAULT_RANGE_S),
@@ -144,9 +144,9 @@ fn range_s(query: &str) -> Result<u64, Problem> {
 }
 
 impl Moment {
-    fn take(node: &NodeState) -> Self {
-        let snapshot = StatsSnapshot::take(node);
-        let figures = CounterValues::of(&snapshot);
+    fn capture(node: &NodeState) -> Self {
+        let snapshot = StatsSnapshot::capture(node);
+        let figures = CounterValues::from_snapshot(&snapshot);
         Self { at: Instant::now(), unix_ms: now_ms(), figures, record: snapshot.routes.into() }
     }
 }
@@ -155,18 +155,18 @@ impl Default for Kept {
     fn default() -> Self {
         // A deque that grows doubles its memory.
         Self {
-            samples: VecDeque::with_capacity(SAMPLES),
+            samples: VecDeque::with_capacity(MAX_SAMPLES),
             long_samples: VecDeque::new(),
             last: None,
-            records: VecDeque::with_capacity(RECORDS),
+            records: VecDeque::with_capacity(MAX_RECORDS),
             old_records: VecDeque::new(),
         }
     }
 }
 
 impl Kept {
-    fn keep(&mut self, now: Moment) {
-        if self.samples.len() == SAMPLES {
+    fn add_sample(&mut self, now: Moment) {
+        if self.samples.len() == MAX_SAMPLES {
             self.combine_oldest_sample();
         }
         if let Some((at, figures)) = &self.last {
@@ -177,9 +177,9 @@ impl Kept {
             });
         }
         self.last = Some((now.at, now.figures));
-        let is_due = |(then_ms, _): &(u64, _)| now.unix_ms.abs_diff(*then_ms) >= RECORD_EVERY_MS;
+        let is_due = |(then_ms, _): &(u64, _)| now.unix_ms.abs_diff(*then_ms) >= RECORD_INTERVAL_MS;
         if self.records.back().is_none_or(is_due) {
-            if self.records.len() == RECORDS {
+            if self.records.len() == MAX_RECORDS {
                 self.thin_oldest_record();
             }
             self.records.push_back((now.unix_ms, now.record));
@@ -188,7 +188,7 @@ impl Kept {
 
     fn combine_oldest_sample(&mut self) {
         let Some(oldest) = self.samples.pop_front() else { return };
-        let period = |sample: &Sample| sample.end_ms / 1000 / LONG_PERIOD.as_secs();
+        let period = |sample: &Sample| sample.end_ms / 1000 / LONG_SAMPLE_INTERVAL.as_secs();
         if let Some(long) =
             self.long_samples.back_mut().filter(|sample| period(sample) == period(&oldest))
         {
@@ -196,18 +196,19 @@ impl Kept {
             long.lasted += oldest.lasted;
             return long.grown.add(&oldest.grown);
         }
-        if self.long_samples.len() == LONG_SAMPLES {
+        if self.long_samples.len() == MAX_LONG_SAMPLES {
             self.long_samples.pop_front();
         }
-        self.long_samples.reserve_exact(LONG_SAMPLES - self.long_samples.len());
+        self.long_samples.reserve_exact(MAX_LONG_SAMPLES - self.long_samples.len());
         self.long_samples.push_back(oldest);
     }
 
     fn thin_oldest_record(&mut self) {
         let Some(oldest) = self.records.pop_front() else { return };
-        let is_due = |(then_ms, _): &(u64, _)| oldest.0.abs_diff(*then_ms) >= OLD_RECORD_EVERY_MS;
+        let is_due =
+            |(then_ms, _): &(u64, _)| oldest.0.abs_diff(*then_ms) >= OLD_RECORD_INTERVAL_MS;
         if self.old_records.back().is_none_or(is_due) {
-            if self.old_records.len() == OLD_RECORDS {
+            if self.old_records.len() == MAX_OLD_RECORDS {
                 self.old_records.pop_front();
             }
             self.old_records.push_back(oldest);
@@ -217,12 +218,13 @@ impl Kept {
     fn answer(&self, range_s: u64, now: &Moment) -> HistoryAnswer {
         let since_ms = now.unix_ms.saturating_sub(range_s * 1000);
         // A node that has just started has few samples, and shows each.
-        let is_long = range_s > SAMPLES as u64 * PERIOD.as_secs() && !self.long_samples.is_empty();
+        let is_long = range_s > MAX_SAMPLES as u64 * SAMPLE_INTERVAL.as_secs()
+            && !self.long_samples.is_empty();
         let samples = self.long_samples.iter().filter(|_| is_long).chain(&self.samples);
         let first_ms = samples.clone().next().map_or(now.unix_ms, |sample| sample.end_ms);
         let covered_s = (now.unix_ms.saturating_sub(first_ms) / 1000).clamp(1, range_s);
-        let period = if is_long { LONG_PERIOD } else { PERIOD };
-        let step_s = covered_s.div_ceil(POINTS).next_multiple_of(period.as_secs());
+        let period = if is_long { LONG_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL };
+        let step_s = covered_s.div_ceil(MAX_POINTS).next_multiple_of(period.as_secs());
         let mut steps: Vec<(u64, Duration, CounterValues)> = Vec::new();
         for sample in samples.filter(|sample| sample.end_ms > since_ms) {
             let begins_s = sample.end_ms / 1000 / step_s * step_s;
@@ -235,17 +237,17 @@ impl Kept {
             }
         }
         let mut columns: BTreeMap<&'static str, Vec<Value>> = BTreeMap::new();
-        let (mut covered, mut total) = self.unsampled(now);
+        let (mut covered, mut total) = self.since_last_sample(now);
         for (begins_s, lasted, sum) in &steps {
             covered += *lasted;
             total.add(sum);
             columns.entry("time_s").or_default().push((*begins_s).into());
-            for (name, value) in named(*lasted, sum) {
+            for (name, value) in json_fields(*lasted, sum) {
                 columns.entry(name).or_default().push(value);
             }
         }
-        let (lasted, sum) = self.latest(now);
-        let now_is = named(lasted, &sum).collect();
+        let (lasted, sum) = self.latest_period(now);
+        let now_is = json_fields(lasted, &sum).collect();
         let at_start = CounterRecord::default();
         let before =
             self.old_records.iter().chain(&self.records).rfind(|(then_ms, _)| *then_ms <= since_ms);
@@ -255,7 +257,7 @@ impl Kept {
             range_s,
             step_s,
             now: now_is,
-            total: named(covered, &total).collect(),
+            total: json_fields(covered, &total).collect(),
             steps: columns,
             origins: now.record.origins_since(before),
             routes: now.record.routes_since(before),
@@ -263,17 +265,17 @@ impl Kept {
     }
 
     /// Returns the time since the newest sample, and the increase of the counters in that time.
-    fn unsampled(&self, now: &Moment) -> (Duration, CounterValues) {
+    fn since_last_sample(&self, now: &Moment) -> (Duration, CounterValues) {
         let Some((at, figures)) = &self.last else { return Default::default() };
         (now.at.saturating_duration_since(*at), now.figures.since(figures))
     }
 
     /// Returns the length of the most recent period and the increase of the counters in it. The period extends back over whole samples
-    /// until it covers at least [`NOW`].
-    fn latest(&self, now: &Moment) -> (Duration, CounterValues) {
-        let (mut lasted, mut sum) = self.unsampled(now);
+    /// until it covers at least [`MIN_LATEST_PERIOD`].
+    fn latest_period(&self, now: &Moment) -> (Duration, CounterValues) {
+        let (mut lasted, mut sum) = self.since_last_sample(now);
         for sample in self.samples.iter().rev() {
-            if lasted >= NOW {
+            if lasted >= MIN_LATEST_PERIOD {
                 break;
             }
             lasted += sample.lasted;
@@ -283,9 +285,12 @@ impl Kept {
     }
 }
 
-fn named(lasted: Duration, sum: &CounterValues) -> impl Iterator<Item = (&'static str, Value)> {
+fn json_fields(
+    lasted: Duration,
+    sum: &CounterValues,
+) -> impl Iterator<Item = (&'static str, Value)> {
     let seconds = ("seconds", Value::from(lasted.as_secs_f64()));
-    std::iter::once(seconds).chain(sum.named().map(|(name, value)| (name, value.into())))
+    std::iter::once(seconds).chain(sum.named_values().map(|(name, value)| (name, value.into())))
 }
 
 #[cfg(test)]
@@ -316,9 +321,9 @@ mod tests {
         let mut kept = Kept::default();
         // Three hours, of which two are kept.
         for second in (0..=3 * 3600).step_by(5) {
-            kept.keep(moment(started, second));
+            kept.add_sample(moment(started, second));
         }
-        assert_eq!((kept.samples.len(), kept.records.len()), (SAMPLES, RECORDS));
+        assert_eq!((kept.samples.len(), kept.records.len()), (MAX_SAMPLES, MAX_RECORDS));
         let now = moment(started, 3 * 3600 + 2);
         for (range_s, step_s) in [(60, 5), (900, 10), (3600, 30), (7200, 60)] {
             let answer = kept.answer(range_s, &now);
@@ -345,9 +350,12 @@ mod tests {
         let started = Instant::now();
         let mut kept = Kept::default();
         for second in (0..=30 * 3600).step_by(5) {
-            kept.keep(moment(started, second));
+            kept.add_sample(moment(started, second));
         }
-        assert_eq!((kept.long_samples.len(), kept.old_records.len()), (LONG_SAMPLES, OLD_RECORDS));
+        assert_eq!(
+            (kept.long_samples.len(), kept.old_records.len()),
+            (MAX_LONG_SAMPLES, MAX_OLD_RECORDS)
+        );
         let answer = kept.answer(MAX_RANGE_S, &moment(started, 30 * 3600));
         assert_eq!((answer.step_s, &answer.steps["requests"][1]), (900, &9000.into()));
         for (count, more_s) in
@@ -364,21 +372,21 @@ mod tests {
         let mut kept = Kept::default();
         let answer = kept.answer(60, &moment(started, 1));
         assert_eq!((&answer.now["seconds"], answer.steps.len()), (&0.0.into(), 0));
-        kept.keep(moment(started, 1));
+        kept.add_sample(moment(started, 1));
         let answer = kept.answer(7200, &moment(started, 3));
         assert_eq!((&answer.now["seconds"], &answer.now["requests"]), (&2.0.into(), &20.into()));
-        kept.keep(moment(started, 6));
-        kept.keep(moment(started, 11));
+        kept.add_sample(moment(started, 6));
+        kept.add_sample(moment(started, 11));
         let answer = kept.answer(7200, &moment(started, 12));
         assert_eq!((answer.step_s, answer.steps["requests"].len()), (5, 2));
     }
 
     #[test]
     fn only_a_range_can_be_asked_for() {
-        assert_eq!(range_s("").ok(), Some(3600));
-        assert_eq!(range_s("range_s=900").ok(), Some(900));
+        assert_eq!(parse_range_s("").ok(), Some(3600));
+        assert_eq!(parse_range_s("range_s=900").ok(), Some(900));
         for wrong in ["range_s=", "range_s=59", "range_s=86401", "range_s=1&a", "range=900"] {
-            assert!(range_s(wrong).is_err(), "{wrong}");
+            assert!(parse_range_s(wrong).is_err(), "{wrong}");
         }
     }
 }

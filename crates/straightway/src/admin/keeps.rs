@@ -12,9 +12,9 @@ use straightway_mirrors::ArtifactName;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::messages::{AnswerBody, json, read_json, read_json_up_to};
+use super::messages::{AnswerBody, json_response, read_json, read_json_up_to};
 use super::pulse::with_pulse;
-use super::query::{bad, parameters, unknown};
+use super::query::{bad_request, parameters, unknown_parameter};
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
@@ -23,13 +23,13 @@ use crate::state::NodeState;
 /// Maximum size of a request body in bytes, which is enough for about 150,000 paths.
 const MAX_BODY_BYTES: usize = 32 << 20;
 /// Limits the request bodies that are in memory at a time.
-static BODIES: Semaphore = Semaphore::const_new(2);
-/// Limits concurrent requests with at most [`SHORT_PATHS`] paths. Once its body is read, such a request swaps its scarce [`BODIES`] permit
-/// for one of these, if one is free.
-static SHORT_BODIES: Semaphore = Semaphore::const_new(32);
-/// Maximum number of paths in a request that may use a [`SHORT_BODIES`] permit.
-const SHORT_PATHS: usize = 10_000;
-/// Timeout for acquiring a [`BODIES`] permit and receiving the request body.
+static BODY_PERMITS: Semaphore = Semaphore::const_new(2);
+/// Limits concurrent requests with at most [`MAX_SHORT_BODY_PATHS`] paths. Once its body is read, such a request swaps its scarce
+/// [`BODY_PERMITS`] permit for one of these, if one is free.
+static SHORT_BODY_PERMITS: Semaphore = Semaphore::const_new(32);
+/// Maximum number of paths in a request that may use a [`SHORT_BODY_PERMITS`] permit.
+const MAX_SHORT_BODY_PATHS: usize = 10_000;
+/// Timeout for acquiring a [`BODY_PERMITS`] permit and receiving the request body.
 const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
 
 /// Handles `/api/keeps`, for all methods.
@@ -39,15 +39,17 @@ pub(super) async fn answer(
     requester: &Requester,
 ) -> Result<Response<AnswerBody>, Problem> {
     match *request.method() {
-        Method::GET | Method::HEAD => json(&node.artifacts.keeps.list()),
+        Method::GET | Method::HEAD => json_response(&node.artifacts.keeps.list()),
         Method::POST => {
             authorize(node, request.headers(), GuardedAction::Purge)?;
             let token = member_token(node, request.headers());
             let connection = request.extensions().clone();
             let (turn, wanted) = read_paths::<KeepRequest>(request).await?;
             let paths: usize = wanted.keeps.iter().map(|keep| keep.files.len()).sum();
-            let _turn = lasting_turn(turn, paths);
-            json(&with_pulse(&connection, node.artifacts.keep(wanted, token, requester)).await?)
+            let _turn = swap_permit_if_short(turn, paths);
+            json_response(
+                &with_pulse(&connection, node.artifacts.keep(wanted, token, requester)).await?,
+            )
         }
         Method::DELETE => {
             authorize(node, request.headers(), GuardedAction::Purge)?;
@@ -57,11 +59,12 @@ pub(super) async fn answer(
                 match parameter? {
                     ("name", value) => name = Some(value),
                     ("lock", value) => lock = Some(value),
-                    (other, _) => return Err(unknown(other, "name and lock")),
+                    (other, _) => return Err(unknown_parameter(other, "name and lock")),
                 }
             }
-            let name = name.ok_or_else(|| bad("give the name or the path of a keep as ?name="))?;
-            json(&node.artifacts.keeps.release(&name, lock.as_deref(), requester).await?)
+            let name =
+                name.ok_or_else(|| bad_request("give the name or the path of a keep as ?name="))?;
+            json_response(&node.artifacts.keeps.release(&name, lock.as_deref(), requester).await?)
         }
         _ => Err(Problem::method("GET, HEAD, POST, DELETE")),
     }
@@ -69,7 +72,7 @@ pub(super) async fn answer(
 
 /// Handles `/api/leases`. A lease temporarily protects files from eviction. POST creates or renews a lease, and DELETE with `?lease=`
 /// releases it.
-pub(super) async fn lease(
+pub(super) async fn answer_leases(
     node: &NodeState,
     request: Request<Incoming>,
     requester: &Requester,
@@ -79,38 +82,42 @@ pub(super) async fn lease(
         Method::POST => {
             let connection = request.extensions().clone();
             let (turn, wanted) = read_paths::<LeaseRequest>(request).await?;
-            let _turn = lasting_turn(turn, wanted.files.len());
-            json(&with_pulse(&connection, node.artifacts.keeps.lease(wanted, requester)).await?)
+            let _turn = swap_permit_if_short(turn, wanted.files.len());
+            json_response(
+                &with_pulse(&connection, node.artifacts.keeps.lease(wanted, requester)).await?,
+            )
         }
         Method::DELETE => {
             let mut lease = None;
             for parameter in parameters(request.uri().query().unwrap_or_default()) {
                 match parameter? {
                     ("lease", value) => lease = value.parse().ok(),
-                    (other, _) => return Err(unknown(other, "lease")),
+                    (other, _) => return Err(unknown_parameter(other, "lease")),
                 }
             }
-            let lease = lease.ok_or_else(|| bad("give the number of a lease as ?lease="))?;
+            let lease =
+                lease.ok_or_else(|| bad_request("give the number of a lease as ?lease="))?;
             node.artifacts.keeps.end_lease(lease, requester).await;
-            json(&serde_json::json!({}))
+            json_response(&serde_json::json!({}))
         }
         _ => Err(Problem::method("POST, DELETE")),
     }
 }
 
-/// Reads a JSON request body that may list many paths. Also returns a [`BODIES`] permit, to be held while the body is in memory.
+/// Reads a JSON request body that may list many paths. Also returns a [`BODY_PERMITS`] permit, to be held while the body is in memory.
 async fn read_paths<T: DeserializeOwned>(
     request: Request<Incoming>,
 ) -> Result<(Option<SemaphorePermit<'static>>, T), Problem> {
-    let read =
-        async { (BODIES.acquire().await.ok(), read_json_up_to(request, MAX_BODY_BYTES).await) };
+    let read = async {
+        (BODY_PERMITS.acquire().await.ok(), read_json_up_to(request, MAX_BODY_BYTES).await)
+    };
     let late = |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
     let (turn, body) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(late)?;
     Ok((turn, body?))
 }
 
 /// Handles `POST /api/choices`, which marks the named models as complete with only the files that are stored now.
-pub(super) async fn choose(
+pub(super) async fn answer_choices(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
@@ -126,10 +133,10 @@ pub(super) async fn choose(
         .iter()
         .map(model)
         .collect::<Option<_>>()
-        .ok_or_else(|| bad("write each name as huggingface:ORG/MODEL@COMMIT"))?;
+        .ok_or_else(|| bad_request("write each name as huggingface:ORG/MODEL@COMMIT"))?;
     let operator = BundleOperator { host, ..BundleOperator::default() };
     node.artifacts.choose(&operator, names, requester).await?;
-    json(&serde_json::json!({}))
+    json_response(&serde_json::json!({}))
 }
 
 /// Returns the request's `Authorization` header, to be forwarded to other members. `None` if the node has no private paths, since reads
@@ -138,13 +145,13 @@ pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<Head
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
-/// Swaps the [`BODIES`] permit `turn` for a [`SHORT_BODIES`] permit, if the request has few `paths` and a permit is free. Replication may
-/// take hours, and other `warm` runs need [`BODIES`] meanwhile to renew their leases.
-fn lasting_turn(
+/// Swaps the [`BODY_PERMITS`] permit `turn` for a [`SHORT_BODY_PERMITS`] permit, if the request has few `paths` and a permit is free.
+/// Replication may take hours, and other `warm` runs need [`BODY_PERMITS`] meanwhile to renew their leases.
+fn swap_permit_if_short(
     turn: Option<SemaphorePermit<'static>>,
     paths: usize,
 ) -> Option<SemaphorePermit<'static>> {
-    SHORT_BODIES.try_acquire().ok().filter(|_| paths <= SHORT_PATHS).or(turn)
+    SHORT_BODY_PERMITS.try_acquire().ok().filter(|_| paths <= MAX_SHORT_BODY_PATHS).or(turn)
 }
 
 #[cfg(test)]
@@ -156,7 +163,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::admin::{LIFETIME, ListenerScope, serve};
+    use crate::admin::{IDLE_TIMEOUT, ListenerScope, serve};
     use crate::config::settings::NodeSettings;
     use crate::node::Node;
 
@@ -190,7 +197,7 @@ mod tests {
             let (_stop, stopped) = tokio::sync::watch::channel(false);
             let serving =
                 serve(node.state().clone(), Arc::default(), stream, ListenerScope::Admin, stopped);
-            let is_open = timeout(3 * LIFETIME, Box::pin(serving)).await.is_err();
+            let is_open = timeout(3 * IDLE_TIMEOUT, Box::pin(serving)).await.is_err();
             assert!(is_open, "it was closed after {:?}", std::io::read_to_string(client));
         });
         of_node.block_on(node.stop()).expect("stopped");

@@ -8,4 +8,4 @@ pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of response bytes buffered for a slow client, in addition to the chunk being written.
 pub(super) const BUFFER_BYTES: usize = 64 * 1024;
 /// How long to wait after `accept` fails before trying again.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

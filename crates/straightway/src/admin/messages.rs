@@ -19,29 +19,29 @@ const MAX_BODY_BYTES: usize = 64 * 1024;
 pub(super) type AnswerBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Wraps bytes that are already in memory as a response body.
-pub(super) fn full(body: Bytes) -> AnswerBody {
+pub(super) fn full_body(body: Bytes) -> AnswerBody {
     Full::new(body).boxed_unsync()
 }
 
 /// Handles `/health/live`.
-pub(super) fn live() -> Response<AnswerBody> {
-    text(StatusCode::OK, "text/plain; charset=utf-8", "live\n".into())
+pub(super) fn answer_liveness() -> Response<AnswerBody> {
+    text_response(StatusCode::OK, "text/plain; charset=utf-8", "live\n".into())
 }
 
 /// Builds a JSON response from `document`.
-pub(super) fn json(document: &impl Serialize) -> Result<Response<AnswerBody>, Problem> {
+pub(super) fn json_response(document: &impl Serialize) -> Result<Response<AnswerBody>, Problem> {
     let body = serde_json::to_vec(document).map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be written as JSON")
     })?;
-    Ok(text(StatusCode::OK, "application/json", body.into()))
+    Ok(text_response(StatusCode::OK, "application/json", body.into()))
 }
 
-pub(super) fn text(
+pub(super) fn text_response(
     status: StatusCode,
     content_type: &'static str,
     body: Bytes,
 ) -> Response<AnswerBody> {
-    let mut response = Response::new(full(body));
+    let mut response = Response::new(full_body(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     // The answer is outdated at once.

@@ -19,13 +19,15 @@ use straightway_cluster::Metrics;
 use straightway_wire::{LATENCY_BOUNDS_US, SIZE_BOUNDS, WireSnapshot};
 
 use super::table::by_route::{self, FAMILIES, NamedRoute, RouteMetric};
-use super::table::health::{HEALTH, REASONS, reasons};
+use super::table::health::{HEALTH_STATS, REASONS_STAT, count_reasons};
 use super::table::routes::{
-    BY_REASON, ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, RoutingStats, errors,
+    ORIGIN_ERROR_STATS, ORIGIN_STATS, REASON_STATS, RESULT_STATS, ROUTING_STATS, RoutingStats,
+    errors_by_kind,
 };
 use super::table::{
     CACHE, CACHE_FILE, CLUSTER, CLUSTER_PEER, CLUSTER_REFUSED, CLUSTER_REJECTED, COPIES, ENCODING,
-    EVICTED, FEED, HTTP, KEEPS, Kind, MEMORY, POOL, Stat, StatsSnapshot, TLS, ZERO_COPY, evicted,
+    EVICTED, FEED, HTTP, KEEP_STATS, Kind, MEMORY_STATS, POOL, Stat, StatsSnapshot, TLS_STATS,
+    ZERO_COPY, evictions_by_reason,
 };
 use crate::counters::{
     HttpStats, LATENCY_BOUNDS, METHODS, ORIGIN_BOUNDS_US, ORIGIN_STATUSES, STATUSES, ServedStats,
@@ -33,24 +35,24 @@ use crate::counters::{
 use crate::http::accept::allows;
 
 /// The content type of OpenMetrics.
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const OPEN_METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// The content type of the Prometheus text format, which predates OpenMetrics.
-const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
+const PROMETHEUS_TEXT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Renders a snapshot in the metrics format that the request accepts. Also returns the content type.
 pub(crate) fn render(
     snapshot: StatsSnapshot,
     headers: &HeaderMap,
 ) -> Result<(&'static str, String), fmt::Error> {
-    let text = open_metrics(snapshot)?;
+    let text = render_open_metrics(snapshot)?;
     // Scrapers that take both have always got OpenMetrics, and its names.
     if allows(headers, "text/plain") && !allows(headers, "application/openmetrics-text") {
-        return Ok((PLAIN, plain(&text)));
+        return Ok((PROMETHEUS_TEXT_TYPE, to_prometheus_text(&text)));
     }
-    Ok((OPEN_METRICS, text))
+    Ok((OPEN_METRICS_TYPE, text))
 }
 
-fn open_metrics(snapshot: StatsSnapshot) -> Result<String, fmt::Error> {
+fn render_open_metrics(snapshot: StatsSnapshot) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("straightway");
     registry.register_collector(Box::new(Once(Arc::new(snapshot))));
     let mut text = String::with_capacity(16 * 1024);
@@ -60,12 +62,12 @@ fn open_metrics(snapshot: StatsSnapshot) -> Result<String, fmt::Error> {
 
 /// Converts OpenMetrics to the Prometheus text format. In that format, a counter's metadata lines include the `_total` suffix. Times are
 /// converted to seconds, as `promtool check metrics` requires.
-fn plain(text: &str) -> String {
+fn to_prometheus_text(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut help = None;
     for line in text.lines() {
         let Some(described) = line.strip_prefix("# ") else {
-            sample(&mut plain, line);
+            append_sample(&mut plain, line);
             continue;
         };
         let mut words = described.splitn(3, ' ');
@@ -73,7 +75,7 @@ fn plain(text: &str) -> String {
             (Some("HELP"), Some(_), Some(text)) => help = Some(text),
             (Some("TYPE"), Some(name), Some(kind)) => {
                 let end = if kind == "counter" { "_total" } else { "" };
-                let (name, unit, _) = in_seconds(name);
+                let (name, unit, _) = seconds_conversion(name);
                 if let Some(text) = help.take() {
                     plain.extend(["# HELP ", name, unit, end, " ", text, "\n"]);
                 }
@@ -86,9 +88,9 @@ fn plain(text: &str) -> String {
 }
 
 /// Appends the metric sample `line` to `plain`, converting milliseconds and nanoseconds to seconds.
-fn sample(plain: &mut String, line: &str) {
+fn append_sample(plain: &mut String, line: &str) {
     let (name, rest) = line.split_at(line.find(['{', ' ']).unwrap_or(line.len()));
-    let (name, unit, parts) = in_seconds(name);
+    let (name, unit, parts) = seconds_conversion(name);
     plain.extend([name, unit]);
     match rest.rsplit_once(' ').map(|(labels, value)| (labels, value.parse::<f64>())) {
         Some((labels, Ok(value))) if parts > 1.0 => {
@@ -101,7 +103,7 @@ fn sample(plain: &mut String, line: &str) {
 
 /// Returns `(base name, new suffix, divisor)` for converting a metric to seconds: `"wait_ms"` gives `("wait", "_seconds", 1e3)`. A name
 /// without `_ms` or `_ns` gives `(name, "", 1.0)`.
-fn in_seconds(name: &str) -> (&str, &str, f64) {
+fn seconds_conversion(name: &str) -> (&str, &str, f64) {
     let parts = [("_ms", 1e3), ("_ns", 1e9)];
     let found = parts.into_iter().find_map(|(unit, parts)| Some((name.strip_suffix(unit)?, parts)));
     found.map_or((name, "", 1.0), |(name, parts)| (name, "_seconds", parts))
@@ -113,34 +115,44 @@ struct Once(Arc<StatsSnapshot>);
 impl Collector for Once {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let snapshot = &self.0;
-        group(&mut encoder, "health", HEALTH, &snapshot.health)?;
-        labelled(&mut encoder, ("health", "kind"), &REASONS, &reasons(&snapshot.health))?;
-        group(&mut encoder, "cache", CACHE, &snapshot.cache)?;
+        encode_group(&mut encoder, "health", HEALTH_STATS, &snapshot.health)?;
+        encode_labelled(
+            &mut encoder,
+            ("health", "kind"),
+            &REASONS_STAT,
+            &count_reasons(&snapshot.health),
+        )?;
+        encode_group(&mut encoder, "cache", CACHE, &snapshot.cache)?;
         for stat in EVICTED {
-            labelled(&mut encoder, ("cache", "reason"), stat, &named(&evicted(&snapshot.cache)))?;
+            encode_labelled(
+                &mut encoder,
+                ("cache", "reason"),
+                stat,
+                &to_owned_labels(&evictions_by_reason(&snapshot.cache)),
+            )?;
         }
-        group(&mut encoder, "cache", CACHE_FILE, &snapshot.cache_file)?;
-        group(&mut encoder, "cache", KEEPS, &snapshot.keeps)?;
-        group(&mut encoder, "memory", MEMORY, &snapshot.memory)?;
-        group(&mut encoder, "zero_copy", ZERO_COPY, &snapshot.zero_copy)?;
+        encode_group(&mut encoder, "cache", CACHE_FILE, &snapshot.cache_file)?;
+        encode_group(&mut encoder, "cache", KEEP_STATS, &snapshot.keeps)?;
+        encode_group(&mut encoder, "memory", MEMORY_STATS, &snapshot.memory)?;
+        encode_group(&mut encoder, "zero_copy", ZERO_COPY, &snapshot.zero_copy)?;
         for stat in POOL {
-            labelled(&mut encoder, ("pool", "pool"), stat, &snapshot.pools)?;
+            encode_labelled(&mut encoder, ("pool", "pool"), stat, &snapshot.pools)?;
         }
-        group(&mut encoder, "copies", COPIES, &snapshot.copies)?;
-        group(&mut encoder, "http", HTTP, &snapshot.http)?;
+        encode_group(&mut encoder, "copies", COPIES, &snapshot.copies)?;
+        encode_group(&mut encoder, "http", HTTP, &snapshot.http)?;
         if let Some(expires_s) = &snapshot.certificate_expires_s {
-            group(&mut encoder, "tls", TLS, expires_s)?;
+            encode_group(&mut encoder, "tls", TLS_STATS, expires_s)?;
         }
-        group(&mut encoder, "feed", FEED, &snapshot.feed)?;
+        encode_group(&mut encoder, "feed", FEED, &snapshot.feed)?;
         for stat in ENCODING {
-            labelled(&mut encoder, ("encoding", "type"), stat, &snapshot.encoding)?;
+            encode_labelled(&mut encoder, ("encoding", "type"), stat, &snapshot.encoding)?;
         }
-        routes(&mut encoder, &snapshot.routes)?;
+        encode_routes(&mut encoder, &snapshot.routes)?;
         if let Some(metrics) = &snapshot.cluster {
-            cluster(&mut encoder, metrics)?;
+            encode_cluster(&mut encoder, metrics)?;
         }
-        requests(&mut encoder, &snapshot.http, &snapshot.routes.served)?;
-        latency(&mut encoder, &snapshot.http)?;
+        encode_requests(&mut encoder, &snapshot.http, &snapshot.routes.served)?;
+        encode_latency(&mut encoder, &snapshot.http)?;
         let uptime = ConstGauge::new(snapshot.uptime_s);
         let metric = encoder.encode_descriptor(
             "uptime",
@@ -152,27 +164,32 @@ impl Collector for Once {
     }
 }
 
-fn named(counts: &[(&'static str, u64)]) -> Vec<(String, u64)> {
+fn to_owned_labels(counts: &[(&'static str, u64)]) -> Vec<(String, u64)> {
     counts.iter().map(|(why, count)| ((*why).to_owned(), *count)).collect()
 }
 
-fn cluster(encoder: &mut DescriptorEncoder, metrics: &Metrics) -> fmt::Result {
-    group(encoder, "cluster", CLUSTER, metrics)?;
+fn encode_cluster(encoder: &mut DescriptorEncoder, metrics: &Metrics) -> fmt::Result {
+    encode_group(encoder, "cluster", CLUSTER, metrics)?;
     for stat in CLUSTER_REFUSED {
-        labelled(encoder, ("cluster", "reason"), stat, &named(&metrics.refused))?;
+        encode_labelled(encoder, ("cluster", "reason"), stat, &to_owned_labels(&metrics.refused))?;
     }
     for stat in CLUSTER_REJECTED {
-        labelled(encoder, ("cluster", "reason"), stat, &named(&metrics.mesh_rejected))?;
+        encode_labelled(
+            encoder,
+            ("cluster", "reason"),
+            stat,
+            &to_owned_labels(&metrics.mesh_rejected),
+        )?;
     }
     let peers: Vec<_> = metrics.peers.iter().map(|peer| (peer.id.to_string(), *peer)).collect();
     for stat in CLUSTER_PEER {
-        labelled(encoder, ("cluster_peer", "peer"), stat, &peers)?;
+        encode_labelled(encoder, ("cluster_peer", "peer"), stat, &peers)?;
     }
-    wire(encoder, &metrics.wire)
+    encode_wire(encoder, &metrics.wire)
 }
 
 /// Encodes the size and dispatch latency histograms for messages between cluster members.
-fn wire(encoder: &mut DescriptorEncoder, wire: &WireSnapshot) -> fmt::Result {
+fn encode_wire(encoder: &mut DescriptorEncoder, wire: &WireSnapshot) -> fmt::Result {
     let help = "Messages on the lanes between members, by the length of their payload.";
     let name = "cluster_wire_message";
     let kind = MetricType::Histogram;
@@ -196,7 +213,7 @@ fn wire(encoder: &mut DescriptorEncoder, wire: &WireSnapshot) -> fmt::Result {
     metric.encode_histogram::<NoLabelSet>(sum_s, wire.latency.iter().sum(), &buckets, None)
 }
 
-fn group<S>(
+fn encode_group<S>(
     encoder: &mut DescriptorEncoder,
     prefix: &str,
     table: &[Stat<S>],
@@ -230,7 +247,7 @@ fn group<S>(
 }
 
 /// Encodes one statistic for several items, distinguished by a label.
-fn labelled<S>(
+fn encode_labelled<S>(
     encoder: &mut DescriptorEncoder,
     (prefix, label): (&str, &str),
     stat: &Stat<S>,
@@ -253,7 +270,7 @@ fn labelled<S>(
     Ok(())
 }
 
-fn requests(
+fn encode_requests(
     encoder: &mut DescriptorEncoder,
     http: &HttpStats,
     served: &ServedStats,
@@ -275,16 +292,16 @@ fn requests(
     Ok(())
 }
 
-fn latency(encoder: &mut DescriptorEncoder, http: &HttpStats) -> fmt::Result {
+fn encode_latency(encoder: &mut DescriptorEncoder, http: &HttpStats) -> fmt::Result {
     let help =
         "Time from a complete request head to the last byte of the answer handed to the kernel.";
     let name = "http_latency";
     let kind = MetricType::Histogram;
     let metric = encoder.encode_descriptor(name, help, Some(&Unit::Seconds), kind)?;
-    latency_histogram(metric, &LATENCY_BOUNDS, &http.latency, http.latency_sum_ns)
+    encode_latency_histogram(metric, &LATENCY_BOUNDS, &http.latency, http.latency_sum_ns)
 }
 
-fn latency_histogram(
+fn encode_latency_histogram(
     mut metric: MetricEncoder,
     bounds_s: &[f64],
     latency: &[u64],
@@ -297,26 +314,26 @@ fn latency_histogram(
 }
 
 /// Encodes the metrics of the routes and their origins.
-fn routes(encoder: &mut DescriptorEncoder, routed: &RoutingStats) -> fmt::Result {
-    group(encoder, "route", ROUTES, routed)?;
-    for stat in RESULT {
-        labelled(encoder, ("route", "result"), stat, &routed.results())?;
+fn encode_routes(encoder: &mut DescriptorEncoder, routed: &RoutingStats) -> fmt::Result {
+    encode_group(encoder, "route", ROUTING_STATS, routed)?;
+    for stat in RESULT_STATS {
+        encode_labelled(encoder, ("route", "result"), stat, &routed.results())?;
     }
-    for stat in BY_REASON {
-        let counts = named(&by_route::reasons(&routed.served.total));
-        labelled(encoder, ("route", "reason"), stat, &counts)?;
+    for stat in REASON_STATS {
+        let counts = to_owned_labels(&by_route::counts_by_reason(&routed.served.total));
+        encode_labelled(encoder, ("route", "reason"), stat, &counts)?;
     }
-    each_route(encoder, &routed.by_route)?;
+    encode_each_route(encoder, &routed.by_route)?;
     let origins = &routed.served.origins;
     let named: Vec<_> = origins.iter().map(|stats| (stats.origin.clone(), stats.clone())).collect();
-    for stat in ORIGIN {
-        labelled(encoder, ("origin", "origin"), stat, &named)?;
+    for stat in ORIGIN_STATS {
+        encode_labelled(encoder, ("origin", "origin"), stat, &named)?;
     }
-    for stat in ORIGIN_ERRORS {
+    for stat in ORIGIN_ERROR_STATS {
         let name = format!("origin_{}", stat.name);
         let mut family = encoder.encode_descriptor(&name, stat.help, None, MetricType::Counter)?;
         for stats in origins {
-            for (kind, count) in errors(stats) {
+            for (kind, count) in errors_by_kind(stats) {
                 let labels = [("origin", stats.origin.as_str()), ("kind", kind)];
                 ConstCounter::new((stat.read)(&count)).encode(family.encode_family(&labels)?)?;
             }
@@ -330,12 +347,12 @@ fn routes(encoder: &mut DescriptorEncoder, routed: &RoutingStats) -> fmt::Result
     for stats in origins {
         let labels = [("origin", stats.origin.as_str())];
         let metric = family.encode_family(&labels)?;
-        latency_histogram(metric, &bounds_s, &stats.latency, stats.latency_sum_ns)?;
+        encode_latency_histogram(metric, &bounds_s, &stats.latency, stats.latency_sum_ns)?;
     }
     Ok(())
 }
 
-fn each_route(encoder: &mut DescriptorEncoder, routes: &[NamedRoute]) -> fmt::Result {
+fn encode_each_route(encoder: &mut DescriptorEncoder, routes: &[NamedRoute]) -> fmt::Result {
     for RouteMetric { stats, label, read } in FAMILIES {
         for stat in stats {
             let name = format!("by_route_{}", stat.name);
@@ -369,8 +386,8 @@ mod tests {
 
     impl Collector for Only {
         fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-            requests(&mut encoder, &HttpStats::default(), &self.0.served)?;
-            routes(&mut encoder, &self.0)
+            encode_requests(&mut encoder, &HttpStats::default(), &self.0.served)?;
+            encode_routes(&mut encoder, &self.0)
         }
     }
 
@@ -382,7 +399,7 @@ mod tests {
         let expected = "# HELP a_total Words.\n# TYPE a_total counter\na_total{x=\"# y\"} 1\n\
                         # HELP b_seconds More.\n# TYPE b_seconds gauge\nb_seconds 2\n\
                         # TYPE c_seconds gauge\nc_seconds{x=\"1 2\"} 1.5\nc_seconds 0\n";
-        assert_eq!(plain(text), expected);
+        assert_eq!(to_prometheus_text(text), expected);
     }
 
     #[test]
@@ -408,7 +425,7 @@ mod tests {
             route.path = path;
             route
         });
-        let by_route = by_route::named(&Routes::new(settings.collect()), &served);
+        let by_route = by_route::collect_stats(&Routes::new(settings.collect()), &served);
         assert_eq!(by_route.len(), 129);
         let mut registry = Registry::with_prefix("straightway");
         registry.register_collector(Box::new(Only(RoutingStats {

@@ -2,10 +2,10 @@
 use serde_json::{Value, json};
 use straightway_proxy::PublicUrl;
 
-use super::query::{bad, parameters, unknown};
+use super::query::{bad_request, parameters, unknown_parameter};
 use crate::config::settings::has_host_characters;
 use crate::http::problem::Problem;
-use crate::mirror_list::{ListedMirror, reachable, split_port};
+use crate::mirror_list::{ListedMirror, reachable_routes, split_port};
 use crate::public_address;
 use crate::state::NodeState;
 
@@ -14,14 +14,15 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     for parameter in parameters(query) {
         match parameter? {
             ("host", value) => host = value,
-            (name, _) => return Err(unknown(name, "host")),
+            (name, _) => return Err(unknown_parameter(name, "host")),
         }
     }
     let url = url_for(node, &host)?;
-    let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-    let routes = reachable(routes.iter().map(|route| &route.settings));
-    let listed =
-        routes.into_iter().filter_map(|route| ListedMirror::of(route, &node.tokens, url.as_ref()?));
+    let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+    let routes = reachable_routes(routes.iter().map(|route| &route.settings));
+    let listed = routes
+        .into_iter()
+        .filter_map(|route| ListedMirror::from_route(route, &node.tokens, url.as_ref()?));
     Ok(
         json!({ "url": url.as_ref().map(ToString::to_string), "mirrors": listed.collect::<Vec<_>>() }),
     )
@@ -34,10 +35,10 @@ pub(super) fn url_for(node: &NodeState, host: &str) -> Result<Option<PublicUrl>,
     let authority = match host {
         "" => listener.to_owned(),
         _ if !has_host_characters(host) => {
-            return Err(bad("host is no host; give a name, and a port if needed"));
+            return Err(bad_request("host is no host; give a name, and a port if needed"));
         }
         _ if split_port(host).1.is_empty() => format!("{host}{}", split_port(listener).1),
         _ => host.to_owned(),
     };
-    Ok(public_address::suggested(node, &authority))
+    Ok(public_address::suggested_url(node, &authority))
 }

@@ -51,8 +51,8 @@ use tokio::task::JoinHandle;
 
 use self::api::ListenerScope;
 use self::history::StatsHistory;
-use self::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
-use self::pulse::{Pulse, outlived};
+use self::limits::{ACCEPT_RETRY_DELAY, BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS};
+use self::pulse::{Pulse, wait_until_idle};
 pub(crate) use self::starting::StartupAdmin;
 use crate::boxed;
 use crate::deliveries::set_reset_on_close;
@@ -62,7 +62,7 @@ use crate::state::NodeState;
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// An admin connection is closed after a period of this length without a [`Pulse`], which disconnects clients that never read. Streamed
 /// responses pulse as the client reads, and long-running requests pulse on a timer. The period is longer than any metrics scrape.
-const LIFETIME: Duration = Duration::from_mins(5);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The running admin listener, and the monitoring listener if there is one.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl AdminServer {
     ) -> Self {
         let (stop, stopped) = watch::channel(false);
         boxed::spawn(ticker::run(node.clone(), stopped.clone()));
-        boxed::spawn(cache_watch::watch(node.clone(), stopped.clone()));
+        boxed::spawn(cache_watch::watch_files(node.clone(), stopped.clone()));
         boxed::spawn(cache_watch::watch_disk(node.clone(), stopped.clone()));
         let history = Arc::new(StatsHistory::default());
         boxed::spawn(history::run(node.clone(), history.clone(), stopped.clone()));
@@ -127,7 +127,7 @@ async fn accept(
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting an admin connection failed");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -164,7 +164,7 @@ async fn serve(
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => Ok(result),
-        () = outlived(&pulse, || tokio::time::sleep(LIFETIME)) => {
+        () = wait_until_idle(&pulse, || tokio::time::sleep(IDLE_TIMEOUT)) => {
             connection.as_mut().graceful_shutdown();
             tokio::time::timeout(HEADER_TIMEOUT, connection).await
         }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use straightway_cache::ObjectMeta;
 use straightway_proxy::key::{KeyForm, ResponseKey};
 
-use super::query::{number, parameters, unknown};
+use super::query::{parameters, parse_number, unknown_parameter};
 use crate::artifacts::lookup::with_inventory;
 use crate::http::etag;
 use crate::http::problem::Problem;
@@ -63,7 +63,7 @@ impl From<ObjectMeta> for ListedObject {
 /// Handles `/api/objects` by returning one page of stored objects.
 pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnswer, Problem> {
     let Query { prefix, limit, cursor } = Query::parse(query)?;
-    let objects::ObjectPage { objects, cursor, missing } = match node.proxied() {
+    let objects::ObjectPage { objects, cursor, missing } = match node.proxy() {
         Some(_) => node.objects.list_with_responses(&prefix, limit, cursor.as_deref()).await?,
         None => node.objects.list(&prefix, limit, cursor.as_deref()).await?,
     };
@@ -104,9 +104,9 @@ impl Query {
         for parameter in parameters(query) {
             match parameter? {
                 ("prefix", value) => parsed.prefix = value,
-                (name @ "limit", value) => parsed.limit = number(name, &value)?,
+                (name @ "limit", value) => parsed.limit = parse_number(name, &value)?,
                 ("cursor", value) => parsed.cursor = Some(value),
-                (name, _) => return Err(unknown(name, "prefix, limit and cursor")),
+                (name, _) => return Err(unknown_parameter(name, "prefix, limit and cursor")),
             }
         }
         parsed.limit = parsed.limit.clamp(1, MAX_LIMIT);

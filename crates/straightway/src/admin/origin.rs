@@ -12,7 +12,7 @@ use http::StatusCode;
 use http::header::{HOST, HeaderMap, ORIGIN};
 use http::uri::Authority;
 
-use crate::http::host::{self, is_own};
+use crate::http::host::{self, is_same_origin};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -27,11 +27,12 @@ pub(super) fn check(
     let origin = origin.to_str().ok();
     let named = |host: &str| {
         let local = peer.is_none_or(|peer| peer.to_canonical().is_loopback());
-        node.tokens.exist() || !local || is_unambiguous(host)
+        node.tokens.has_any() || !local || is_safe_from_rebinding(host)
     };
-    let is_dashboard = |origin: &str| is_own(origin, host) && host.is_some_and(named);
-    let is_listed =
-        |origin: &str| node.pages().is_some_and(|pages| pages.iter().any(|known| known == origin));
+    let is_dashboard = |origin: &str| is_same_origin(origin, host) && host.is_some_and(named);
+    let is_listed = |origin: &str| {
+        node.cors_origins().is_some_and(|pages| pages.iter().any(|known| known == origin))
+    };
     match origin {
         Some(origin) if is_dashboard(origin) || is_listed(origin) => Ok(()),
         _ => Err(Problem::new(
@@ -42,35 +43,35 @@ pub(super) fn check(
 }
 
 /// Whether `host` is safe from DNS rebinding, because it is an IP address or this machine's name.
-fn is_unambiguous(host: &str) -> bool {
-    host.parse::<Authority>().is_ok_and(|authority| host::is_unambiguous(authority.host()))
+fn is_safe_from_rebinding(host: &str) -> bool {
+    host.parse::<Authority>().is_ok_and(|authority| host::is_ip_or_localhost(authority.host()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{is_own, is_unambiguous};
+    use super::{is_safe_from_rebinding, is_same_origin};
 
     #[test]
     fn a_name_open_to_dns_rebinding_is_not_trusted() {
         for host in ["127.0.0.1:8081", "[::1]:8081", "LOCALHOST:8081", "a.localhost", "10.0.0.1"] {
-            assert!(is_unambiguous(host), "{host}");
+            assert!(is_safe_from_rebinding(host), "{host}");
         }
         for host in ["evil.example:8081", "localhost.evil.example", "127.0.0.1.evil.example", ""] {
-            assert!(!is_unambiguous(host), "{host}");
+            assert!(!is_safe_from_rebinding(host), "{host}");
         }
     }
 
     #[test]
     fn a_page_is_our_own_if_it_came_from_here() {
-        assert!(is_own("http://127.0.0.1:8081", Some("127.0.0.1:8081")));
-        assert!(is_own("https://node.example", Some("Node.example")));
+        assert!(is_same_origin("http://127.0.0.1:8081", Some("127.0.0.1:8081")));
+        assert!(is_same_origin("https://node.example", Some("Node.example")));
         for (origin, host) in [
             ("http://evil.example", Some("127.0.0.1:8081")),
             ("http://127.0.0.1:8082", Some("127.0.0.1:8081")),
             ("null", Some("127.0.0.1:8081")),
             ("http://127.0.0.1:8081", None),
         ] {
-            assert!(!is_own(origin, host), "{origin}");
+            assert!(!is_same_origin(origin, host), "{origin}");
         }
     }
 }

@@ -4,7 +4,7 @@ use hyper::body::Incoming;
 use straightway_artifacts::Requester;
 
 use super::bundles::operator_of;
-use super::messages::{AnswerBody, json, read_json};
+use super::messages::{AnswerBody, json_response, read_json};
 use super::pulse::with_pulse;
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
@@ -28,5 +28,5 @@ pub(super) async fn answer(
         let client = requester.client.map(tracing::field::display);
         tracing::info!(versions, bytes = report.freed_bytes, token, client, "prune");
     }
-    json(&report)
+    json_response(&report)
 }

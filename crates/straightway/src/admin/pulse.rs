@@ -13,7 +13,7 @@ impl Pulse {
 }
 
 /// Completes when `pulse` shows no activity for a whole period. Each call of `lifetime` returns a timer for one period.
-pub(super) async fn outlived<F: Future>(pulse: &Pulse, mut lifetime: impl FnMut() -> F) {
+pub(super) async fn wait_until_idle<F: Future>(pulse: &Pulse, mut lifetime: impl FnMut() -> F) {
     loop {
         let before = pulse.0.load(Ordering::Relaxed);
         lifetime().await;
@@ -48,7 +48,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::admin::LIFETIME;
+    use crate::admin::IDLE_TIMEOUT;
 
     #[tokio::test]
     async fn a_connection_lives_on_while_its_event_stream_is_taken() {
@@ -61,7 +61,7 @@ mod tests {
             }
             std::future::ready(())
         };
-        outlived(&pulse, lifetime).await;
+        wait_until_idle(&pulse, lifetime).await;
         assert_eq!(lifetimes, 4);
     }
 
@@ -71,11 +71,11 @@ mod tests {
         let mut request = http::Extensions::new();
         request.insert(pulse.clone());
         let work = async {
-            sleep(LIFETIME.saturating_sub(Duration::from_secs(1))).await;
-            with_pulse(&request, sleep(3 * LIFETIME)).await;
+            sleep(IDLE_TIMEOUT.saturating_sub(Duration::from_secs(1))).await;
+            with_pulse(&request, sleep(3 * IDLE_TIMEOUT)).await;
         };
         tokio::select! {
-            () = outlived(&pulse, || sleep(LIFETIME)) => panic!("the connection was closed"),
+            () = wait_until_idle(&pulse, || sleep(IDLE_TIMEOUT)) => panic!("the connection was closed"),
             () = work => {}
         }
     }

@@ -13,7 +13,7 @@ use straightway_artifacts::commands::KeptNames;
 use straightway_cache::Purge;
 use straightway_proxy::redacted;
 
-use super::messages::{AnswerBody, json as answer_json, read_json};
+use super::messages::{AnswerBody, json_response, read_json};
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
@@ -58,7 +58,7 @@ pub(super) async fn answer(
     };
     if is_dry_run {
         let kept = if soft { KeptNames::default() } else { preview(node, what).await? };
-        return answer_json(&preview_document(&kept));
+        return json_response(&preview_document(&kept));
     }
     let token = requester.token.as_deref();
     let client = requester.client.map(tracing::field::display);
@@ -69,7 +69,7 @@ pub(super) async fn answer(
         }
         _ => tracing::info!(?what, soft, token, client, "purge"),
     }
-    answer_json(&if soft {
+    json_response(&if soft {
         purge_softly(node, what).await?
     } else {
         purge(node, what, requester).await?

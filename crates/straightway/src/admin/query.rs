@@ -11,19 +11,19 @@ pub(super) fn parameters(query: &str) -> impl Iterator<Item = Result<(&str, Stri
         // HTML forms encode a space as a plus sign.
         let value = value.replace('+', " ");
         let value = percent_decode_str(&value).decode_utf8();
-        Ok((name, value.map_err(|_| bad("a value is not UTF-8"))?.into_owned()))
+        Ok((name, value.map_err(|_| bad_request("a value is not UTF-8"))?.into_owned()))
     })
 }
 
-pub(super) fn number(name: &str, value: &str) -> Result<usize, Problem> {
-    value.parse().map_err(|_| bad(format!("{name} is not a number")))
+pub(super) fn parse_number(name: &str, value: &str) -> Result<usize, Problem> {
+    value.parse().map_err(|_| bad_request(format!("{name} is not a number")))
 }
 
 /// Builds the error response for the unknown query parameter `name`. `known` lists the valid parameters.
-pub(super) fn unknown(name: &str, known: &str) -> Problem {
-    bad(format!("{name:?} is not known here; use {known}"))
+pub(super) fn unknown_parameter(name: &str, known: &str) -> Problem {
+    bad_request(format!("{name:?} is not known here; use {known}"))
 }
 
-pub(super) fn bad(detail: impl Into<String>) -> Problem {
+pub(super) fn bad_request(detail: impl Into<String>) -> Problem {
     Problem::new(StatusCode::BAD_REQUEST, detail)
 }

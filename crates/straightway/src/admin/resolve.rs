@@ -17,8 +17,9 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
         Some(percent_decode_str(&value).decode_utf8_lossy().into_owned())
     };
     if let Some(kind) = value("kind") {
-        let found = straightway_mirrors::named(&kind).zip(node.proxied());
-        let places = found.map(|(kind, proxy)| MirrorPlaces::of(&proxy.routes.load(), kind));
+        let found = straightway_mirrors::named(&kind).zip(node.proxy());
+        let places =
+            found.map(|(kind, proxy)| MirrorPlaces::from_routes(&proxy.routes.load(), kind));
         return Ok(json!(places.unwrap_or_default()));
     }
     let (typed, is_prefix) = match (value("key"), value("prefix")) {
@@ -26,7 +27,7 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
         (None, Some(prefix)) => (prefix, true),
         _ => return Err(Problem::new(StatusCode::BAD_REQUEST, "give either key or prefix")),
     };
-    let Some(origins) = node.proxied() else { return Ok(json!({ "keys": [] })) };
+    let Some(origins) = node.proxy() else { return Ok(json!({ "keys": [] })) };
     let routes = origins.routes.load();
     let host = value("host").unwrap_or_default();
     if is_prefix {

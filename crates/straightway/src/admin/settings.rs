@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
 use straightway_cache::ZeroCopyConfig;
 
-use super::messages::{AnswerBody, json, read_json};
+use super::messages::{AnswerBody, json_response, read_json};
 use crate::http::authorize::require_token;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -53,7 +53,7 @@ pub(super) async fn change(
         adaptive: change.adaptive.unwrap_or(old.adaptive),
     });
     tracing::info!(settings = ?manager.config(), "settings changed");
-    json(&current(node))
+    json_response(&current(node))
 }
 
 /// Handles `POST /api/config` by reloading the settings, and ignores the body. Also accepts an admin token that is in a token file but not
@@ -68,8 +68,8 @@ pub(super) async fn reload(
     {
         return Err(refusal);
     }
-    match node.reloads.ask().await {
-        Ok(reloaded) => json(&reloaded),
+    match node.reloads.request_reload().await {
+        Ok(reloaded) => json_response(&reloaded),
         Err(error @ ReloadError::Busy) => Err(Problem::busy(error.to_string())),
         Err(error) => {
             let mut detail = error.to_string();

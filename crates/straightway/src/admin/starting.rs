@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
+use super::limits::{ACCEPT_RETRY_DELAY, BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS};
 use super::messages::{self, AnswerBody};
 use crate::boxed;
 use crate::http::problem::Problem;
@@ -64,7 +64,7 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>) -> TcpLi
             })),
             Err(error) => {
                 tracing::warn!(%error, "accepting an admin connection failed");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -88,10 +88,10 @@ async fn serve(stream: TcpStream) {
 
 fn answer(path: &str) -> Response<AnswerBody> {
     if path == "/health/live" {
-        return messages::live();
+        return messages::answer_liveness();
     }
     let problem = Problem::busy("the node is starting; its log says how far it is");
-    problem.into_response::<bytes::Bytes>().map(messages::full)
+    problem.into_response::<bytes::Bytes>().map(messages::full_body)
 }
 
 #[cfg(test)]

@@ -31,10 +31,10 @@ pub(super) mod routes;
 mod stat;
 
 pub use cache::{CACHE, CACHE_FILE, EVICTED, ZERO_COPY};
-pub(super) use cache::{KEEPS, MEMORY, evicted};
+pub(super) use cache::{KEEP_STATS, MEMORY_STATS, evictions_by_reason};
 use routes::RoutingStats;
 pub use stat::{Kind, Stat};
-use stat::{counts, group, rows, rows_by};
+use stat::{counts_json, group_json, write_labelled_rows, write_rows};
 
 /// Statistics of one buffer pool, under `pools.NAME` in `/api/stats`. `hit_rate` is added separately.
 pub const POOL: &[Stat<PoolStats>] = stats! {
@@ -78,7 +78,7 @@ pub const HTTP: &[Stat<HttpStats>] = stats! {
 };
 
 /// Statistics of the data listeners' certificate, under `tls` in `/api/stats`. Absent without a certificate.
-pub(super) const TLS: &[Stat<u64>] = stats! {
+pub(super) const TLS_STATS: &[Stat<u64>] = stats! {
     Gauge certificate_expiration_timestamp_seconds "seconds" "Unix time of the earliest expiry in the served certificate chain. Absent without TLS." |expires_s| *expires_s;
 };
 
@@ -228,10 +228,10 @@ pub(crate) struct StatsSnapshot {
 }
 
 impl StatsSnapshot {
-    pub(crate) fn take(node: &NodeState) -> Self {
-        let disks = node.storage.reports();
+    pub(crate) fn capture(node: &NodeState) -> Self {
+        let disks = node.storage.disk_reports();
         let mut pools = node.storage.pools();
-        pools.insert(1, ("feed".to_owned(), node.feed.forms().encoder.pool_stats()));
+        pools.insert(1, ("feed".to_owned(), node.feed.encoder().encoder.pool_stats()));
         let shortages = node.artifacts.keeps.shortages();
         let mut snapshot = Self {
             cache: node.storage.stats(),
@@ -251,15 +251,15 @@ impl StatsSnapshot {
             url: node.url.clone(),
             http: node.http_stats(),
             certificate_expires_s: node.certificate.as_ref().and_then(ServedCertificate::expires_s),
-            routes: RoutingStats::take(node),
+            routes: RoutingStats::capture(node),
             feed: node.feed.stats(),
-            encoding: encoding(node.feed.forms().encoder.optimizer()),
+            encoding: encoding_stats(node.feed.encoder().encoder.optimizer()),
             cluster: node.cluster().map(Cluster::metrics),
             uptime_s: node.uptime().as_secs_f64(),
             health: Health::default(),
         };
         let is_data_folder_full = node.is_data_folder_full.load(Ordering::Relaxed);
-        snapshot.health = Health::of(HealthSigns {
+        snapshot.health = Health::evaluate(HealthSigns {
             is_draining: node.is_draining(),
             disks: &snapshot.disks,
             full_data_folder: is_data_folder_full.then(|| node.storage.data_dir()),
@@ -267,7 +267,7 @@ impl StatsSnapshot {
                 || node.artifacts.keeps.is_behind(),
             losses: &snapshot.keeps.losses,
             shortages: &shortages,
-            troubles: node.troubles.note(&snapshot.cache, node.uptime()),
+            troubles: node.troubles.sample(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,
             cluster: snapshot.cluster.as_ref().map(ClusterSigns::from).as_ref(),
         });
@@ -277,37 +277,39 @@ impl StatsSnapshot {
     /// The document that `/api/stats` answers with.
     pub(crate) fn to_json(&self) -> Value {
         let pools = self.pools.iter().map(|(name, stats)| {
-            let mut pool = group(POOL, stats);
+            let mut pool = group_json(POOL, stats);
             pool.insert("hit_rate".into(), stats.hit_rate().into());
             (name.clone(), Value::Object(pool))
         });
-        let mut http = group(HTTP, &self.http);
+        let mut http = group_json(HTTP, &self.http);
         http.insert("requests".into(), self.http.requests_total().into());
         let mut document = Map::new();
-        let mut cache = group(CACHE, &self.cache);
-        cache.extend(group(CACHE_FILE, &self.cache_file));
-        cache.extend(group(KEEPS, &self.keeps));
-        cache.insert("evicted".into(), counts(&evicted(&self.cache)));
+        let mut cache = group_json(CACHE, &self.cache);
+        cache.extend(group_json(CACHE_FILE, &self.cache_file));
+        cache.extend(group_json(KEEP_STATS, &self.keeps));
+        cache.insert("evicted".into(), counts_json(&evictions_by_reason(&self.cache)));
         document.insert("cache".into(), Value::Object(cache));
         if self.disks.len() > 1 {
-            document.insert("disks".into(), self.disks.iter().map(disk).collect());
+            document.insert("disks".into(), self.disks.iter().map(disk_json).collect());
         }
-        document.insert("memory".into(), Value::Object(group(MEMORY, &self.memory)));
-        document.insert("zero_copy".into(), Value::Object(group(ZERO_COPY, &self.zero_copy)));
+        document.insert("memory".into(), Value::Object(group_json(MEMORY_STATS, &self.memory)));
+        document.insert("zero_copy".into(), Value::Object(group_json(ZERO_COPY, &self.zero_copy)));
         document.insert("pools".into(), Value::Object(pools.collect()));
-        document.insert("copies".into(), Value::Object(group(COPIES, &self.copies)));
-        document.insert("info".into(), info(&self.info, &self.url));
+        document.insert("copies".into(), Value::Object(group_json(COPIES, &self.copies)));
+        document.insert("info".into(), info_json(&self.info, &self.url));
         document.insert("http".into(), Value::Object(http));
         if let Some(expires_s) = &self.certificate_expires_s {
-            document.insert("tls".into(), Value::Object(group(TLS, expires_s)));
+            document.insert("tls".into(), Value::Object(group_json(TLS_STATS, expires_s)));
         }
         document.insert("routes".into(), self.routes.to_json());
-        document.insert("feed".into(), Value::Object(group(FEED, &self.feed)));
-        let encoding =
-            self.encoding.iter().map(|(name, known)| (name.clone(), group(ENCODING, known).into()));
+        document.insert("feed".into(), Value::Object(group_json(FEED, &self.feed)));
+        let encoding = self
+            .encoding
+            .iter()
+            .map(|(name, known)| (name.clone(), group_json(ENCODING, known).into()));
         document.insert("encoding".into(), Value::Object(encoding.collect()));
         if let Some(metrics) = &self.cluster {
-            document.insert("cluster".into(), cluster(metrics));
+            document.insert("cluster".into(), cluster_json(metrics));
         }
         document.insert("health".into(), self.health.to_json());
         document.insert("uptime_s".into(), self.uptime_s.into());
@@ -315,30 +317,30 @@ impl StatsSnapshot {
     }
 }
 
-fn disk(DiskReport { path, fault, stats, .. }: &DiskReport) -> Value {
-    let mut document = group(CACHE, stats);
+fn disk_json(DiskReport { path, fault, stats, .. }: &DiskReport) -> Value {
+    let mut document = group_json(CACHE, stats);
     document.insert("path".into(), path.to_string_lossy().into());
     document.insert("in_use".into(), fault.is_none().into());
     Value::Object(document)
 }
 
-fn encoding(optimizer: &SerializationOptimizer) -> Vec<(String, Encoded)> {
+fn encoding_stats(optimizer: &SerializationOptimizer) -> Vec<(String, Encoded)> {
     let report = optimizer.report().into_iter();
     report.map(|(name, stats, plan)| (name.to_owned(), (stats, plan))).collect()
 }
 
-fn cluster(metrics: &Metrics) -> Value {
+fn cluster_json(metrics: &Metrics) -> Value {
     let peers = metrics.peers.iter();
-    let peers = peers.map(|peer| (peer.id.to_string(), group(CLUSTER_PEER, peer).into()));
-    let mut document = group(CLUSTER, metrics);
-    document.insert("refused".into(), counts(&metrics.refused));
-    document.insert("mesh_rejected".into(), counts(&metrics.mesh_rejected));
+    let peers = peers.map(|peer| (peer.id.to_string(), group_json(CLUSTER_PEER, peer).into()));
+    let mut document = group_json(CLUSTER, metrics);
+    document.insert("refused".into(), counts_json(&metrics.refused));
+    document.insert("mesh_rejected".into(), counts_json(&metrics.mesh_rejected));
     document.insert("peers".into(), Value::Object(peers.collect()));
     Value::Object(document)
 }
 
 /// Builds the `info` section of `/api/stats`: the node's URL and the cache's properties.
-fn info(info: &CacheInfo, url: &str) -> Value {
+fn info_json(info: &CacheInfo, url: &str) -> Value {
     json!({
         "url": url,
         "engine": info.engine,
@@ -364,24 +366,24 @@ fn info(info: &CacheInfo, url: &str) -> Value {
 pub fn markdown() -> String {
     let mut out =
         String::from("| metric | `/api/stats` | kind | unit | meaning |\n|---|---|---|---|---|\n");
-    health::rows(&mut out);
-    rows(&mut out, "cache", "cache", CACHE);
-    rows_by(&mut out, "cache", "cache", "REASON", EVICTED);
-    rows(&mut out, "cache", "cache", CACHE_FILE);
-    rows(&mut out, "cache", "cache", KEEPS);
-    rows(&mut out, "memory", "memory", MEMORY);
-    rows(&mut out, "zero_copy", "zero_copy", ZERO_COPY);
-    rows(&mut out, "pool", "pools.NAME", POOL);
-    rows(&mut out, "copies", "copies", COPIES);
-    rows(&mut out, "http", "http", HTTP);
-    rows(&mut out, "tls", "tls", TLS);
-    routes::rows(&mut out);
-    rows(&mut out, "feed", "feed", FEED);
-    rows(&mut out, "encoding", "encoding.TYPE", ENCODING);
-    rows(&mut out, "cluster", "cluster", CLUSTER);
-    rows_by(&mut out, "cluster", "cluster", "REASON", CLUSTER_REFUSED);
-    rows_by(&mut out, "cluster", "cluster", "REASON", CLUSTER_REJECTED);
-    rows(&mut out, "cluster_peer", "cluster.peers.ID", CLUSTER_PEER);
+    health::write_doc_rows(&mut out);
+    write_rows(&mut out, "cache", "cache", CACHE);
+    write_labelled_rows(&mut out, "cache", "cache", "REASON", EVICTED);
+    write_rows(&mut out, "cache", "cache", CACHE_FILE);
+    write_rows(&mut out, "cache", "cache", KEEP_STATS);
+    write_rows(&mut out, "memory", "memory", MEMORY_STATS);
+    write_rows(&mut out, "zero_copy", "zero_copy", ZERO_COPY);
+    write_rows(&mut out, "pool", "pools.NAME", POOL);
+    write_rows(&mut out, "copies", "copies", COPIES);
+    write_rows(&mut out, "http", "http", HTTP);
+    write_rows(&mut out, "tls", "tls", TLS_STATS);
+    routes::write_doc_rows(&mut out);
+    write_rows(&mut out, "feed", "feed", FEED);
+    write_rows(&mut out, "encoding", "encoding.TYPE", ENCODING);
+    write_rows(&mut out, "cluster", "cluster", CLUSTER);
+    write_labelled_rows(&mut out, "cluster", "cluster", "REASON", CLUSTER_REFUSED);
+    write_labelled_rows(&mut out, "cluster", "cluster", "REASON", CLUSTER_REJECTED);
+    write_rows(&mut out, "cluster_peer", "cluster.peers.ID", CLUSTER_PEER);
     out
 }
 
@@ -395,7 +397,7 @@ mod tests {
     fn each_lane_has_its_round_trip() {
         let mut peer = PeerMetrics::default();
         peer.append.round_trip = Some(Duration::from_micros(1500));
-        let shown = group(CLUSTER_PEER, &peer);
+        let shown = group_json(CLUSTER_PEER, &peer);
         assert_eq!((&shown["control_rtt_us"], &shown["append_rtt_us"]), (&0.into(), &1500.into()));
     }
 }

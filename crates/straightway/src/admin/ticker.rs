@@ -11,11 +11,11 @@ use super::table::StatsSnapshot;
 use crate::counters::latency_quantile_us;
 use crate::state::NodeState;
 
-const PERIOD: Duration = Duration::from_secs(1);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Periodically publishes the node's statistics to the event feed, until `stop` is signalled.
 pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
-    let mut ticks = tokio::time::interval_at(next_check(PERIOD), PERIOD);
+    let mut ticks = tokio::time::interval_at(next_check(PUBLISH_INTERVAL), PUBLISH_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -23,7 +23,7 @@ pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
             _ = stop.changed() => return,
         }
         if node.feed.has_listeners() {
-            node.feed.publish_stats(&stats(&node, &StatsSnapshot::take(&node)));
+            node.feed.publish_stats(&stats(&node, &StatsSnapshot::capture(&node)));
         }
     }
 }

@@ -7,14 +7,14 @@ use http::HeaderMap;
 use serde_json::{Value, json};
 use straightway_proxy::{Routes, redacted};
 
-use super::query::{bad, number, parameters, unknown};
+use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::filter::{MirrorPlaces, NameFilter};
-use crate::artifacts::lookup::name_unless_key;
+use crate::artifacts::lookup::parse_name_unless_key;
 use crate::auth::GuardedAction;
 use crate::config::settings::HostHeader;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
-use crate::top::{KEPT, RequestedUrl, UrlCounts, WINDOW_S};
+use crate::top::{RETAINED_PER_METRIC, RequestedUrl, UrlCounts, WINDOW_S};
 
 /// Number of URLs in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 20;
@@ -28,11 +28,14 @@ pub(super) async fn answer(
     headers: &HeaderMap,
     query: &str,
 ) -> Result<Value, Problem> {
-    node.tokens.judge(headers, GuardedAction::List("/")).map_err(|_| Problem::unauthorized())?;
+    node.tokens
+        .authorize(headers, GuardedAction::List("/"))
+        .map_err(|_| Problem::unauthorized())?;
     let (measure, limit, prefix) = parse(query)?;
-    let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-    let name = name_unless_key(node, &prefix, true).await?;
-    let name = name.map(|name| NameFilter { mirrors: MirrorPlaces::of(&routes, name.kind), name });
+    let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+    let name = parse_name_unless_key(node, &prefix, true).await?;
+    let name = name
+        .map(|name| NameFilter { mirrors: MirrorPlaces::from_routes(&routes, name.kind), name });
     let is_wanted = |url: &str| {
         let path = url
             .split_once("://")
@@ -40,9 +43,9 @@ pub(super) async fn answer(
             .and_then(|(_, rest)| rest.get(rest.find('/')?..));
         let is_below =
             || url.starts_with(&prefix) || path.is_some_and(|path| path.starts_with(&prefix));
-        name.as_ref().map_or_else(is_below, |name| name.has_target(path.unwrap_or(url)))
+        name.as_ref().map_or_else(is_below, |name| name.matches_target(path.unwrap_or(url)))
     };
-    let mut urls: Vec<_> = add_up(node, &routes).into_iter().collect();
+    let mut urls: Vec<_> = sum_url_counts(node, &routes).into_iter().collect();
     urls.retain(|((url, _), counts)| measure(counts) > 0 && is_wanted(url));
     urls.sort_by_key(|(_, counts)| Reverse((measure(counts), counts.requests, counts.bytes)));
     let urls = urls.into_iter().take(limit).map(|((url, route), counts)| {
@@ -54,22 +57,25 @@ pub(super) async fn answer(
 }
 
 /// Sums the per-URL counts of all threads, keyed by `(displayed URL, route name)`.
-fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str>>), UrlCounts> {
+fn sum_url_counts(
+    node: &NodeState,
+    routes: &Routes,
+) -> BTreeMap<(String, Option<Arc<str>>), UrlCounts> {
     let for_any_host = routes.iter().filter(|route| {
         route.settings.host.is_none() && route.settings.host_header != HostHeader::Client
     });
     let for_any_host: HashSet<_> = for_any_host.map(|route| route.id()).collect();
     let mut sums = BTreeMap::<_, UrlCounts>::new();
-    for (url, counts) in node.shards().iter().flat_map(|shard| shard.top.urls()) {
+    for (url, counts) in node.all_thread_counters().iter().flat_map(|shard| shard.top.urls()) {
         let with_host = url.route.is_some_and(|route| !for_any_host.contains(&route));
         let route = url.route.map(|route| routes.name_of(route));
-        *sums.entry((shown(&url, with_host), route)).or_default() += counts;
+        *sums.entry((display_url(&url, with_host), route)).or_default() += counts;
     }
     sums
 }
 
 /// Formats a URL, with secrets redacted, so that the user can pass it to other commands.
-fn shown(url: &RequestedUrl, with_host: bool) -> String {
+fn display_url(url: &RequestedUrl, with_host: bool) -> String {
     let (host, target) = url.host_and_target();
     let target = redacted(target);
     let end = if url.is_cut { "…" } else { "" };
@@ -90,11 +96,11 @@ fn parse(query: &str) -> Result<(Measure, usize, String), Problem> {
             ("by", "requests") => measure = |counts| counts.requests,
             ("by", "bytes") => measure = |counts| counts.bytes,
             ("by", "misses") => measure = |counts| counts.misses,
-            ("by", _) => return Err(bad("by must be requests, bytes or misses")),
-            ("limit", value) => limit = number(name, value)?,
+            ("by", _) => return Err(bad_request("by must be requests, bytes or misses")),
+            ("limit", value) => limit = parse_number(name, value)?,
             ("prefix", value) => value.clone_into(&mut prefix),
-            _ => return Err(unknown(name, "by, limit and prefix")),
+            _ => return Err(unknown_parameter(name, "by, limit and prefix")),
         }
     }
-    Ok((measure, limit.clamp(1, KEPT), prefix))
+    Ok((measure, limit.clamp(1, RETAINED_PER_METRIC), prefix))
 }

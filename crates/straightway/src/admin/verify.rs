@@ -12,7 +12,7 @@ use straightway_artifacts::commands::{Verification, VerifyProgress};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 
-use super::messages::{AnswerBody, read_json, text};
+use super::messages::{AnswerBody, read_json, text_response};
 use super::pulse::{Pulse, with_pulse};
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
 use crate::auth::GuardedAction;
@@ -24,7 +24,7 @@ use crate::state::NodeState;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Limits concurrent verifications, because each reads as fast as the disks allow.
-static RUNS: Semaphore = Semaphore::const_new(4);
+static VERIFY_PERMITS: Semaphore = Semaphore::const_new(4);
 
 pub(super) async fn answer(
     node: &NodeState,
@@ -34,7 +34,7 @@ pub(super) async fn answer(
     let extensions = request.extensions().clone();
     let VerifyRequest { names } = read_json(request).await?;
     let busy = |_| Problem::busy("too many artifacts are being verified; try again later");
-    let permit = RUNS.try_acquire().map_err(busy)?;
+    let permit = VERIFY_PERMITS.try_acquire().map_err(busy)?;
     let verification = with_pulse(&extensions, node.artifacts.verification(names)).await?;
     let (sender, mut receiver) = mpsc::channel(1);
     boxed::spawn(async move {
@@ -47,7 +47,7 @@ pub(super) async fn answer(
         let json = serde_json::to_string(&line).unwrap_or_default();
         Ok(Frame::data(Bytes::from(json + "\n")))
     });
-    let response = text(StatusCode::OK, "application/x-ndjson", Bytes::new());
+    let response = text_response(StatusCode::OK, "application/x-ndjson", Bytes::new());
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 

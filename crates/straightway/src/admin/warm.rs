@@ -15,8 +15,8 @@ use straightway_artifacts::warm::{
 };
 
 use super::keeps::member_token;
-use super::messages::{AnswerBody, json, read_json};
-use super::query::bad;
+use super::messages::{AnswerBody, json_response, read_json};
+use super::query::bad_request;
 use crate::auth::GuardedAction;
 use crate::config::settings::HostPattern;
 use crate::config::units::clean;
@@ -25,10 +25,10 @@ use crate::http::problem::Problem;
 use crate::http::warming::mirror_path;
 use crate::state::NodeState;
 use crate::state::warm_jobs::{JobState, WarmJob};
-use crate::warm::{InProcess, keep_time};
+use crate::warm::{InProcess, parse_keep_time};
 
 /// Maximum number of files that one job fetches concurrently.
-const FILES_AT_A_TIME: usize = 4;
+const MAX_CONCURRENT_FILES: usize = 4;
 /// Once a job's error message reaches this length, no more failures are appended to it.
 const MAX_ERROR_BYTES: usize = 4096;
 
@@ -48,7 +48,9 @@ pub(super) async fn answer(
     requester: Requester,
 ) -> Result<Response<AnswerBody>, Problem> {
     match *request.method() {
-        Method::GET | Method::HEAD => json(&serde_json::json!({ "jobs": node.warm_jobs.list() })),
+        Method::GET | Method::HEAD => {
+            json_response(&serde_json::json!({ "jobs": node.warm_jobs.list() }))
+        }
         Method::POST => start(node, request, requester).await,
         _ => Err(Problem::method("GET, HEAD, POST")),
     }
@@ -61,19 +63,19 @@ async fn start(
 ) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let token = member_token(node, request.headers());
-    let usual = usual_host(node, request.headers());
+    let usual = default_host(node, request.headers());
     let WarmRequest { names, host, keep } = read_json(request).await?;
-    let keep = keep.as_deref().map(keep_time).transpose();
-    let keep = keep.map_err(|why| bad(format!("keep is faulty; {why}")))?;
+    let keep = keep.as_deref().map(parse_keep_time).transpose();
+    let keep = keep.map_err(|why| bad_request(format!("keep is faulty; {why}")))?;
     if host.as_ref().is_some_and(|host| host.contains('@') || host.parse::<Authority>().is_err()) {
-        return Err(bad("host is no host; give a name, and a port if needed"));
+        return Err(bad_request("host is no host; give a name, and a port if needed"));
     }
     let is_given = host.is_some();
     let mut transport =
         InProcess { node: node.clone(), host: host.unwrap_or(usual), token, requester };
     let targets = names.iter().map(|name| WarmTarget::read(clean(name), &transport));
-    let targets = targets.collect::<Result<Vec<_>, _>>().map_err(bad)?;
-    let first = targets.first().ok_or_else(|| bad("give at least one name"))?;
+    let targets = targets.collect::<Result<Vec<_>, _>>().map_err(bad_request)?;
+    let first = targets.first().ok_or_else(|| bad_request("give at least one name"))?;
     if let Some(host) = host_of_mirror(node, &transport.host, first).filter(|_| !is_given) {
         transport.host = host;
     }
@@ -81,7 +83,7 @@ async fn start(
     let thread = thread.ok_or_else(|| Problem::busy("the node is stopping"))?;
     let job = node.warm_jobs.add(targets.iter().map(ToString::to_string).collect());
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
-    let mut response = json(&*job.lock())?;
+    let mut response = json_response(&*job.lock())?;
     *response.status_mut() = StatusCode::ACCEPTED;
     thread.spawn(run(transport, targets, keep, job).boxed());
     Ok(response)
@@ -94,7 +96,7 @@ async fn run(
     job: Arc<Mutex<WarmJob>>,
 ) {
     let _turn = transport.node.warm_jobs.turns.acquire().await;
-    let options = WarmOptions { jobs: FILES_AT_A_TIME, ..WarmOptions::default() };
+    let options = WarmOptions { jobs: MAX_CONCURRENT_FILES, ..WarmOptions::default() };
     let progress = JobProgress(&job);
     let mut warming = Warming::new(&transport, targets, &options, &progress);
     let result = match keep {
@@ -113,7 +115,7 @@ async fn run(
 }
 
 /// Returns the default `host:port` for warming: the host from the admin request's `Host` header, with the data listener's port.
-fn usual_host(node: &NodeState, headers: &HeaderMap) -> String {
+fn default_host(node: &NodeState, headers: &HeaderMap) -> String {
     let data = node.url.parse::<Uri>().ok().and_then(|url| url.authority().cloned());
     let admin = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let Some(data) = data else { return String::new() };
@@ -123,7 +125,7 @@ fn usual_host(node: &NodeState, headers: &HeaderMap) -> String {
 
 /// Finds a `host:port` at which a mirror serves `target`. Tries `usual` first, then each route's configured host with the port of `usual`.
 fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<String> {
-    let proxy = node.proxied()?;
+    let proxy = node.proxy()?;
     let kind = target.name()?.kind;
     let routes = proxy.routes.load();
     let port = usual.rsplit(':').next()?;

@@ -20,7 +20,7 @@ pub(crate) struct NameFilter {
 }
 
 impl MirrorPlaces {
-    pub(crate) fn of(routes: &Routes, kind: &'static dyn Preset) -> Self {
+    pub(crate) fn from_routes(routes: &Routes, kind: &'static dyn Preset) -> Self {
         let (paths, keys) = routes.mirrors_of(kind).into_iter().unzip();
         Self { paths, keys }
     }
@@ -28,17 +28,17 @@ impl MirrorPlaces {
 
 impl NameFilter {
     /// Whether `target`, a request's path and query, refers to any version of the named artifact.
-    pub(crate) fn has_target(&self, target: &str) -> bool {
+    pub(crate) fn matches_target(&self, target: &str) -> bool {
         let (path, query) =
             target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
         let mut below = self.mirrors.paths.iter().filter_map(|prefix| path.strip_prefix(prefix));
         below.any(|path| {
-            self.has_place(&self.name.kind.locate(path, query, Origin { host: "", path: "" }))
+            self.matches_place(&self.name.kind.locate(path, query, Origin { host: "", path: "" }))
         })
     }
 
     /// Whether the cache key `key` belongs to the named artifact. Always false for the key of a content-addressed blob.
-    pub(crate) fn has_key(&self, key: &str) -> bool {
+    pub(crate) fn matches_key(&self, key: &str) -> bool {
         let url = key.split(['#', '?']).next().unwrap_or_default();
         let place = |host: Option<&str>, path: &str| Place {
             host: host.map(str::to_owned),
@@ -46,7 +46,7 @@ impl NameFilter {
             query: None,
         };
         if let Some(path) = self.mirrors.keys.iter().find_map(|root| url.strip_prefix(root)) {
-            return self.has_place(&place(None, path));
+            return self.matches_place(&place(None, path));
         }
         let elsewhere = url.split_once("://").and_then(|(_, rest)| {
             let (host, path) = rest.split_at(rest.find('/')?);
@@ -62,7 +62,7 @@ impl NameFilter {
         })
     }
 
-    fn has_place(&self, place: &Place) -> bool {
+    fn matches_place(&self, place: &Place) -> bool {
         self.name.kind.subject(place).is_some_and(|subject| self.name.selects(&subject.repository))
     }
 }

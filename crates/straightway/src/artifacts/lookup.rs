@@ -12,7 +12,7 @@ use crate::state::NodeState;
 
 /// Parses the user input `typed` as an artifact name. Returns `None` if it is not such a name, or if it is the key of a stored object,
 /// which takes precedence. If `is_beginning` is true, `typed` is matched as a prefix.
-pub(crate) async fn name_unless_key(
+pub(crate) async fn parse_name_unless_key(
     node: &NodeState,
     typed: &str,
     is_beginning: bool,
@@ -29,7 +29,7 @@ pub(crate) async fn name_unless_key(
 }
 
 /// Builds the error response for a name that matches no artifact.
-pub(crate) fn nothing_matches(name: &ArtifactName) -> Problem {
+pub(crate) fn no_match_error(name: &ArtifactName) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, no_match_text(name))
 }
 
@@ -42,6 +42,6 @@ pub(crate) async fn with_inventory<T: Send + 'static>(
     node: &NodeState,
     work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
 ) -> Result<(T, Vec<MissingMember>), Problem> {
-    node.proxied().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "the node has no mirror"))?;
+    node.proxy().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "the node has no mirror"))?;
     node.artifacts.with_inventory(work).await.map_err(|error| Problem::busy(error.to_string()))
 }

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::boxed;
 
 const FILE_NAME: &str = "pulls";
-const PERIOD: Duration = Duration::from_mins(1);
+const SAVE_INTERVAL: Duration = Duration::from_mins(1);
 /// The delay after appending new pull counts to the file, which limits the write rate.
-const PAUSE: Duration = Duration::from_millis(20);
+const DELAY_AFTER_APPEND: Duration = Duration::from_millis(20);
 /// How long shutdown waits for the pull counts to be written.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,7 +42,7 @@ impl SavedTables {
         let reader = proxy.clone();
         let folder = data_dir.to_owned();
         drop(spawn_blocking(move || reader.open_journals(&folder)).await);
-        Self { stop, task: boxed::spawn(write(proxy, path, stopped)) }
+        Self { stop, task: boxed::spawn(write_loop(proxy, path, stopped)) }
     }
 
     /// Saves the pull counts one last time, at shutdown.
@@ -60,7 +60,7 @@ enum WriteCause {
     Stop,
 }
 
-async fn write(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<()>) {
+async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<()>) {
     let mut has_failed = false;
     // Even after an early kill, the file must tell since when the node has counted.
     let mut period_end = Instant::now();
@@ -80,8 +80,8 @@ async fn write(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<
         }
         has_failed = error.is_some();
         match cause {
-            WriteCause::News => sleep(PAUSE).await,
-            WriteCause::Period => period_end = Instant::now() + PERIOD,
+            WriteCause::News => sleep(DELAY_AFTER_APPEND).await,
+            WriteCause::Period => period_end = Instant::now() + SAVE_INTERVAL,
             WriteCause::Stop => return,
         }
     }

@@ -99,7 +99,7 @@ pub(crate) struct FileRow {
 }
 
 impl KeptState {
-    pub(crate) fn of(artifact: &Artifact) -> Self {
+    pub(crate) fn from_artifact(artifact: &Artifact) -> Self {
         let kept = || artifact.files.iter().filter(|file| file.is_kept);
         let lost_files = artifact.lost_files();
         Self {
@@ -130,7 +130,7 @@ impl KeptState {
 }
 
 impl ArtifactRow {
-    pub(crate) fn of(artifact: Artifact, has_files: bool, kept: &KeptVersions) -> Self {
+    pub(crate) fn from_artifact(artifact: Artifact, has_files: bool, kept: &KeptVersions) -> Self {
         let until_ms = kept.until_ms(&artifact);
         let file = |file: &ArtifactFile| FileRow {
             name: file.name.clone(),
@@ -154,7 +154,7 @@ impl ArtifactRow {
             kept: until_ms.is_some(),
             kept_until_ms: until_ms.filter(|ms| *ms != Keep::FOREVER),
             shortage: kept.shortage(&artifact),
-            state: KeptState::of(&artifact),
+            state: KeptState::from_artifact(&artifact),
             files: has_files.then(|| artifact.files.iter().map(file).collect()),
             arrived_ms: kept.arrived_ms(&artifact),
             revision: artifact.revision,

@@ -30,7 +30,7 @@ struct StockEntry {
 
 impl OfflineStock {
     /// Lists the versions that are stored now. The error tells the operator why a cache cannot be read.
-    pub(crate) async fn take(node: &NodeState) -> Result<Self, String> {
+    pub(crate) async fn capture(node: &NodeState) -> Result<Self, String> {
         let listing = with_inventory(node, |inventory| {
             let unkept = |kind| Ok((kind, inventory.with_unkept_names(&ArtifactName::all(kind))?));
             let repositories =
@@ -44,7 +44,7 @@ impl OfflineStock {
 
     /// Returns the versions that have lost content since this snapshot was taken. Fails with a message for the operator if a cache cannot
     /// be read or a member has stopped responding.
-    pub(crate) async fn evicted(self, node: &NodeState) -> Result<BTreeSet<String>, String> {
+    pub(crate) async fn find_evicted(self, node: &NodeState) -> Result<BTreeSet<String>, String> {
         let Self { repositories, entries: earlier, missing_members } = self;
         let listing = with_inventory(node, move |inventory| entries_of(inventory, &repositories));
         let (present, missing) = listing.await.map_err(Problem::into_detail)?;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::secret_text::node_token;
 use crate::config::settings::TokenSettings;
-use crate::config::token_file::{self, RANDOM_BYTES};
+use crate::config::token_file::{self, MIN_RANDOM_TOKEN_BYTES};
 
 /// For one token name, how many tokens a reload added and revoked, and how many are valid afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,13 +18,14 @@ pub(crate) struct TokenChange {
 }
 
 impl TokenChange {
-    /// Compares the old and new tokens, and returns the changes per token name. Fails if a token file looks damaged (see [`slip`]).
+    /// Compares the old and new tokens, and returns the changes per token name. Fails if a token file looks damaged (see
+    /// [`detect_damage`]).
     pub(crate) fn between(
         before: &[TokenSettings],
         after: &[TokenSettings],
     ) -> Result<Vec<Self>, String> {
         let names: BTreeSet<_> =
-            before.iter().chain(after).map(TokenSettings::shown_name).collect();
+            before.iter().chain(after).map(TokenSettings::display_name).collect();
         let mut changes = Vec::new();
         for name in names {
             let old = secrets(before, &name);
@@ -33,7 +34,7 @@ impl TokenChange {
             let withdrawn = &old - &new;
             if added.len() == 1
                 && let Some(token) = added.first()
-                && let Some(why) = withdrawn.iter().find_map(|former| slip(former, token))
+                && let Some(why) = withdrawn.iter().find_map(|former| detect_damage(former, token))
             {
                 return Err(format!("the file of the token {name} {why}"));
             }
@@ -52,10 +53,13 @@ impl TokenChange {
 
 /// Returns an error message if the new `token` looks like a damaged copy of `former`. It may be truncated, because the file is still being
 /// written, or joined to a second token, because `>>` appended to a file without a final newline.
-fn slip(former: &str, token: &str) -> Option<&'static str> {
-    if former.len() >= RANDOM_BYTES && token.len() < RANDOM_BYTES && former.starts_with(token) {
+fn detect_damage(former: &str, token: &str) -> Option<&'static str> {
+    if former.len() >= MIN_RANDOM_TOKEN_BYTES
+        && token.len() < MIN_RANDOM_TOKEN_BYTES
+        && former.starts_with(token)
+    {
         Some("has only the beginning of its former token; complete it, or write a new one")
-    } else if token.strip_prefix(former).is_some_and(|rest| rest.len() >= RANDOM_BYTES) {
+    } else if token.strip_prefix(former).is_some_and(|rest| rest.len() >= MIN_RANDOM_TOKEN_BYTES) {
         Some("has its former token and a new one on the same line; put a line break between them")
     } else {
         None
@@ -63,7 +67,7 @@ fn slip(former: &str, token: &str) -> Option<&'static str> {
 }
 
 fn secrets<'a>(tokens: &'a [TokenSettings], name: &str) -> BTreeSet<&'a str> {
-    let named = tokens.iter().filter(|token| token.shown_name() == name);
+    let named = tokens.iter().filter(|token| token.display_name() == name);
     named.flat_map(|token| token_file::tokens(&token.secret)).map(node_token).collect()
 }
 
@@ -87,7 +91,7 @@ mod tests {
     #[test]
     fn a_token_that_is_appended_to_the_line_of_the_old_one_replaces_none() {
         let tokens = |text: &str| [TokenSettings::new(Secret::new(text), TokenAccess::Read)];
-        let new = "b".repeat(RANDOM_BYTES);
+        let new = "b".repeat(MIN_RANDOM_TOKEN_BYTES);
         let joined = tokens(&format!("old{new}"));
         assert!(TokenChange::between(&tokens("old"), &joined).is_err());
         assert!(TokenChange::between(&joined, &tokens(&format!("old\n{new}"))).is_ok());
@@ -96,7 +100,7 @@ mod tests {
     #[test]
     fn a_token_that_was_cut_short_replaces_none() {
         let tokens = |text: &str| [TokenSettings::new(Secret::new(text), TokenAccess::Read)];
-        let before = tokens(&"ab".repeat(RANDOM_BYTES));
+        let before = tokens(&"ab".repeat(MIN_RANDOM_TOKEN_BYTES));
         assert!(TokenChange::between(&before, &tokens("aba")).is_err());
         assert_eq!(TokenChange::between(&before, &before), Ok(Vec::new()));
         let removed = TokenChange::between(&before, &[]).unwrap();

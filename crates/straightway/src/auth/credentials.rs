@@ -14,10 +14,10 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// Extracts the token from `Authorization`: a bearer token (RFC 6750), or the password of Basic authentication with any user name (RFC
 /// 7617), because many clients support only Basic. Returns `None` if the header is repeated, since that is ambiguous.
-pub(super) fn secret(headers: &HeaderMap) -> Option<Cow<'_, [u8]>> {
+pub(super) fn extract_secret(headers: &HeaderMap) -> Option<Cow<'_, [u8]>> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else { return None };
-    secret_in(value.as_bytes())
+    parse_secret(value.as_bytes())
 }
 
 /// Extracts the tokens and passwords from all `Authorization` headers, including headers that a proxy has joined with commas.
@@ -27,23 +27,23 @@ pub(super) fn all_secrets(headers: &HeaderMap) -> impl Iterator<Item = Cow<'_, [
         let parts = line.split(|byte| *byte == b',').filter(move |part| part.len() < line.len());
         std::iter::once(line).chain(parts.map(<[u8]>::trim_ascii))
     });
-    values.filter_map(secret_in)
+    values.filter_map(parse_secret)
 }
 
-fn secret_in(value: &[u8]) -> Option<Cow<'_, [u8]>> {
+fn parse_secret(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     let (scheme, shown) = value.split_at(value.iter().position(|byte| *byte == b' ')?);
     let shown = shown.trim_ascii();
     if scheme.eq_ignore_ascii_case(b"Bearer") {
         Some(shown.into())
     } else if scheme.eq_ignore_ascii_case(b"Basic") {
-        password(shown).map(Cow::Owned)
+        decode_password(shown).map(Cow::Owned)
     } else {
         None
     }
 }
 
 /// Decodes Base64-encoded `NAME:PASSWORD` and returns the password.
-fn password(encoded: &[u8]) -> Option<Vec<u8>> {
+fn decode_password(encoded: &[u8]) -> Option<Vec<u8>> {
     // Bazel uses the URL-safe alphabet.
     let standard = |byte: &u8| match byte {
         b'-' => b'+',
@@ -65,7 +65,7 @@ mod tests {
 
     fn shown(value: &[u8]) -> Option<Vec<u8>> {
         let value = HeaderValue::from_bytes(value).expect("a value");
-        secret(&HeaderMap::from_iter([(AUTHORIZATION, value)])).map(Cow::into_owned)
+        extract_secret(&HeaderMap::from_iter([(AUTHORIZATION, value)])).map(Cow::into_owned)
     }
 
     proptest! {

@@ -31,15 +31,15 @@ impl PathPrefixes {
 
     /// Whether `path` starts with one of the prefixes under at least one way of decoding and normalizing it. `/a` also matches the prefix
     /// `/a/`.
-    pub(super) fn may_hold(&self, path: &str) -> bool {
+    pub(super) fn may_match(&self, path: &str) -> bool {
         if reading::is_literal(path, self.longest) {
-            return self.begin(path.as_bytes(), true);
+            return self.match_literal(path.as_bytes(), true);
         }
-        readings(path).any(|path| self.begin(&path, true))
+        path_readings(path).any(|path| self.match_literal(&path, true))
     }
 
     /// Returns a variant of `path` for each prefix that matches only case-insensitively. With the prefix `/Org/`, `/org/a` gives `/Org/a`.
-    pub(super) fn in_their_case(&self, path: &str) -> Vec<String> {
+    pub(super) fn case_variants(&self, path: &str) -> Vec<String> {
         let folder = format!("{path}/");
         let respelled = |prefix: &str| {
             let start = folder.get(..prefix.len()).filter(|start| *start != prefix)?;
@@ -50,24 +50,24 @@ impl PathPrefixes {
     }
 
     /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it.
-    pub(super) fn hold(&self, path: &str) -> bool {
-        self.hold_all(path, false)
+    pub(super) fn always_match(&self, path: &str) -> bool {
+        self.match_all_readings(path, false)
     }
 
-    /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it. Unlike in [`Self::hold`], `/a` also
-    /// matches the prefix `/a/`.
-    pub(super) fn hold_folder(&self, path: &str) -> bool {
-        self.hold_all(path, true)
+    /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it. Unlike in [`Self::always_match`],
+    /// `/a` also matches the prefix `/a/`.
+    pub(super) fn always_match_folder(&self, path: &str) -> bool {
+        self.match_all_readings(path, true)
     }
 
-    fn hold_all(&self, path: &str, or_folder: bool) -> bool {
+    fn match_all_readings(&self, path: &str, or_folder: bool) -> bool {
         if reading::is_literal(path, self.longest) {
-            return self.begin(path.as_bytes(), or_folder);
+            return self.match_literal(path.as_bytes(), or_folder);
         }
-        readings(path).all(|path| self.begin(&path, or_folder))
+        path_readings(path).all(|path| self.match_literal(&path, or_folder))
     }
 
-    fn begin(&self, path: &[u8], or_folder: bool) -> bool {
+    fn match_literal(&self, path: &[u8], or_folder: bool) -> bool {
         self.all.iter().map(|prefix| prefix.as_str().as_bytes()).any(|prefix| {
             path.starts_with(prefix) || or_folder && prefix.strip_suffix(b"/") == Some(path)
         })
@@ -75,7 +75,7 @@ impl PathPrefixes {
 }
 
 /// The percent-decoded path, followed by each way in which an origin may interpret it.
-fn readings(path: &str) -> impl Iterator<Item = Vec<u8>> {
+fn path_readings(path: &str) -> impl Iterator<Item = Vec<u8>> {
     let plain = std::iter::once_with(|| percent_decode_str(path).collect());
     plain.chain(reading::all(path).map(|read| read.path))
 }
@@ -105,9 +105,16 @@ mod tests {
             ("/a;c/d", true, false),
             ("*", false, false),
         ] {
-            assert_eq!((paths.may_hold(path), paths.hold(path)), (may_hold, holds), "{path}");
+            assert_eq!(
+                (paths.may_match(path), paths.always_match(path)),
+                (may_hold, holds),
+                "{path}"
+            );
         }
-        assert!(paths.hold_folder("/a") && !paths.hold_folder("/b"));
-        assert!(!PathPrefixes::default().may_hold("/a/../b") && !PathPrefixes::default().hold("/"));
+        assert!(paths.always_match_folder("/a") && !paths.always_match_folder("/b"));
+        assert!(
+            !PathPrefixes::default().may_match("/a/../b")
+                && !PathPrefixes::default().always_match("/")
+        );
     }
 }

@@ -10,11 +10,11 @@ use straightway_mirrors::{ArtifactName, NameError};
 
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::output::harmless;
+use super::output::escape_controls;
 use crate::client::ClientError;
 
 /// Each mirror kind, with the words that users may type for it by mistake.
-const KINDS: [(&str, &str); 4] = [
+const KIND_SYNONYMS: [(&str, &str); 4] = [
     ("huggingface", "hf hub model models"),
     ("docker", "oci image images"),
     ("pypi", "pip"),
@@ -24,7 +24,7 @@ const KINDS: [(&str, &str); 4] = [
 /// Prints `tip`, if there is one and the output is meant for a human reader.
 pub(super) fn print(global: &GlobalOptions, tip: Option<String>) {
     if let Some(tip) = tip.filter(|_| !global.json && !global.quiet) {
-        eprintln!("  tip: {}", harmless(&tip));
+        eprintln!("  tip: {}", escape_controls(&tip));
     }
 }
 
@@ -120,7 +120,7 @@ fn kind_of(word: &str) -> Option<&str> {
         return Some(word);
     }
     let word = word.to_ascii_lowercase();
-    let row = KINDS.iter().find(|(kind, others)| {
+    let row = KIND_SYNONYMS.iter().find(|(kind, others)| {
         strsim::osa_distance(&word, kind) <= kind.len() / 5
             || others.split(' ').any(|other| other == word)
     });

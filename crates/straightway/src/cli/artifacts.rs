@@ -16,7 +16,7 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::missing::MissingMembers;
 use super::names::fetch_json;
-use super::output::{harmless, print_error, print_json, print_line, print_table};
+use super::output::{escape_controls, print_error, print_json, print_line, print_table};
 use super::question::MAX_ANSWER_BYTES;
 use crate::admin::artifacts::MAX_LIMIT;
 use crate::artifacts::filter::{MirrorPlaces, NameFilter};
@@ -25,11 +25,11 @@ use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::config::options::ConfigError;
 use crate::config::units::{human_bytes, human_duration};
-use crate::shown::{counted, utc_time};
+use crate::shown::{count_with_noun, utc_time};
 
 const ENDPOINT: &str = "/api/artifacts";
 /// Number of hex digits to which tables shorten a commit hash or digest.
-const SHORT_DIGITS: usize = 12;
+const SHORT_HASH_DIGITS: usize = 12;
 
 /// Whether `typed` starts with a mirror kind and a colon, such as `huggingface:`.
 pub(super) fn has_kind(typed: &str) -> bool {
@@ -40,7 +40,7 @@ pub(super) fn has_kind(typed: &str) -> bool {
 ///
 /// Returns `None` if the input should be treated as an object key instead. That is the case if it names no mirror kind that the node has,
 /// if it matches a stored object's key, or if the node cannot be queried.
-pub(super) async fn name_in(
+pub(super) async fn parse_name_unless_key(
     admin: &Client,
     typed: &str,
     is_beginning: bool,
@@ -61,8 +61,8 @@ pub(super) async fn name_in(
         Err(error) => {
             eprintln!(
                 "warning: {} is taken for a key, because names need the admin listener: {}",
-                harmless(typed),
-                harmless(&error.to_string())
+                escape_controls(typed),
+                escape_controls(&error.to_string())
             );
             return Ok(None);
         }
@@ -70,7 +70,7 @@ pub(super) async fn name_in(
     if mirrors.paths.is_empty() {
         return Ok(None);
     }
-    if is_own(admin, typed, is_beginning).await {
+    if is_object_key(admin, typed, is_beginning).await {
         return Ok(None);
     }
     let name = if is_beginning { ArtifactName::beginning(typed) } else { typed.parse() };
@@ -79,7 +79,7 @@ pub(super) async fn name_in(
     Ok(Some(NameFilter { name, mirrors }))
 }
 
-async fn is_own(admin: &Client, typed: &str, is_beginning: bool) -> bool {
+async fn is_object_key(admin: &Client, typed: &str, is_beginning: bool) -> bool {
     let prefix = utf8_percent_encode(typed, NON_ALPHANUMERIC);
     let page = fetch_json::<Value>(admin, &format!("/api/objects?prefix={prefix}&limit=1")).await;
     // A key is listed before all others that begin with it.
@@ -90,7 +90,7 @@ async fn is_own(admin: &Client, typed: &str, is_beginning: bool) -> bool {
 
 /// Reports that the user input `typed` matched nothing. Returns an error if the parsed `name` includes a repository, as in
 /// `huggingface:ORG/MODEL`. Otherwise prints at most a notice.
-pub(super) fn nothing_matches(
+pub(super) fn report_no_match(
     global: &GlobalOptions,
     typed: &str,
     name: Option<&ArtifactName>,
@@ -104,16 +104,16 @@ pub(super) fn nothing_matches(
             };
             eprintln!(
                 "nothing that is stored matches {}{hint}",
-                harmless(&crate::shown::redacted_key(typed))
+                escape_controls(&crate::shown::redacted_key(typed))
             );
             argument_tips::print(global, argument_tips::for_name(typed));
         }
         return Ok(());
     };
-    Err(Failure::Error(no_match(name)))
+    Err(Failure::Error(no_match_error(name)))
 }
 
-fn no_match(name: &ArtifactName) -> Box<dyn std::error::Error + Send + Sync> {
+fn no_match_error(name: &ArtifactName) -> Box<dyn std::error::Error + Send + Sync> {
     no_match_text(name).into()
 }
 
@@ -124,10 +124,10 @@ pub(super) async fn list(
     name: &ArtifactName,
 ) -> Result<(), Failure> {
     let list: ArtifactList =
-        fetch_json(admin, &format!("{}&limit={MAX_LIMIT}", target(name))).await?;
+        fetch_json(admin, &format!("{}&limit={MAX_LIMIT}", request_target(name))).await?;
     let is_empty = list.artifacts.is_empty();
     print_list(global, list)?;
-    if is_empty { nothing_matches(global, &name.to_string(), Some(name)) } else { Ok(()) }
+    if is_empty { report_no_match(global, &name.to_string(), Some(name)) } else { Ok(()) }
 }
 
 /// The artifacts of all kinds. `None` if there are none, or the node cannot list them.
@@ -138,7 +138,7 @@ pub(super) async fn fetch_all(admin: &Client) -> Option<ArtifactList> {
 
 pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(), Failure> {
     let ArtifactList { artifacts: rows, total, missing_members } = list;
-    MissingMembers::of(missing_members).warn("listed");
+    MissingMembers::new(missing_members).warn("listed");
     if total > rows.len() {
         eprintln!("warning: only {} of {total} are listed; give a longer name", rows.len());
     }
@@ -157,12 +157,12 @@ pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(
             };
             vec![
                 row.name.clone(),
-                revision(row, is_terminal),
+                format_revision(row, is_terminal),
                 size,
-                completeness(row),
-                keep(row),
-                last_pull(row),
-                date(row.arrived_ms),
+                format_completeness(row),
+                format_keep(row),
+                format_last_pull(row),
+                format_date(row.arrived_ms),
             ]
         };
         print_table(&headings, &rows.iter().map(cells).collect::<Vec<_>>())?;
@@ -177,7 +177,7 @@ pub(super) async fn describe(
     admin: &Client,
     name: &ArtifactName,
 ) -> Result<(), Failure> {
-    let path = format!("{}&files=true", target(name));
+    let path = format!("{}&files=true", request_target(name));
     // The node asks for its token only if it is told that the clients are wanted.
     let with_clients = format!("{path}&clients=true");
     let list: ArtifactList = match admin
@@ -189,7 +189,7 @@ pub(super) async fn describe(
         }
         reply => serde_json::from_str(&reply?.text(256 << 20).await)?,
     };
-    MissingMembers::of(list.missing_members).warn("counted");
+    MissingMembers::new(list.missing_members).warn("counted");
     let is_default = |row: &ArtifactRow| {
         row.pointers.iter().any(|pointer| Some(&**pointer) == name.kind.default_version())
     };
@@ -198,7 +198,7 @@ pub(super) async fn describe(
         rows.retain(is_default);
     }
     if rows.is_empty() {
-        return nothing_matches(global, "", Some(name));
+        return report_no_match(global, "", Some(name));
     }
     for (number, row) in rows.iter().enumerate() {
         if global.json {
@@ -213,8 +213,8 @@ pub(super) async fn describe(
     let fault = match (row.state.lost_files, missing.saturating_sub(row.state.omitted_files)) {
         (0, _) if row.state.lost => "has lost a list that leads to its files".to_owned(),
         (0, 0) => "lacks the list of its files".to_owned(),
-        (0, count) => format!("lacks {}", counted(count, "file")),
-        (count, _) => format!("has lost {}", counted(count, "kept file")),
+        (0, count) => format!("lacks {}", count_with_noun(count, "file")),
+        (count, _) => format!("has lost {}", count_with_noun(count, "kept file")),
     };
     let remedy = row.state.remedy(name, &row.versioned_name);
     Err(Failure::Error(format!("{} {fault}; {remedy}", row.versioned_name).into()))
@@ -222,13 +222,13 @@ pub(super) async fn describe(
 
 /// Removes the artifacts that match `name` and prints the result, for `rm`. Returns `false` if nothing matches or a member did not answer,
 /// so that the command can go on with other names.
-pub(super) async fn remove_and_say(
+pub(super) async fn remove_and_report(
     global: &GlobalOptions,
     admin: &Client,
     name: &ArtifactName,
 ) -> Result<bool, Failure> {
     let Some(removal) = remove(admin, name, false).await? else {
-        print_error(&*no_match(name), global.json);
+        print_error(&*no_match_error(name), global.json);
         return Ok(false);
     };
     let is_complete = removal.missing_members.is_empty();
@@ -240,7 +240,7 @@ pub(super) async fn remove_and_say(
         let name = [name.to_string()];
         let outcome = if is_complete { "removed" } else { "not completely removed" };
         for version in if removal.removed.is_empty() { &name[..] } else { &removal.removed } {
-            print_line(&format!("{}: {outcome}", harmless(version)))?;
+            print_line(&format!("{}: {outcome}", escape_controls(version)))?;
         }
     }
     Ok(is_complete)
@@ -252,13 +252,13 @@ pub(super) async fn remove(
     name: &ArtifactName,
     is_soft: bool,
 ) -> Result<Option<ArtifactRemoval>, Failure> {
-    let path = format!("{}&beginning={}&soft={is_soft}", target(name), name.is_beginning);
+    let path = format!("{}&beginning={}&soft={is_soft}", request_target(name), name.is_beginning);
     let removal: ArtifactRemoval =
         match admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await {
             Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
             reply => serde_json::from_str(&reply?.text(64 << 20).await)?,
         };
-    MissingMembers::of(removal.missing_members.clone())
+    MissingMembers::new(removal.missing_members.clone())
         .warn("all removed, so repeat the command when it is back");
     if removal.removed.is_empty() && removal.purged == 0 && removal.missing_members.is_empty() {
         eprintln!(
@@ -284,37 +284,37 @@ pub(super) async fn preview_removal(
     admin: &Client,
     name: &ArtifactName,
 ) -> Result<KeptNames, Failure> {
-    let path = format!("{}&beginning={}&dry_run=true", target(name), name.is_beginning);
+    let path = format!("{}&beginning={}&dry_run=true", request_target(name), name.is_beginning);
     let reply =
         admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await?;
     Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
 }
 
-fn target(name: &ArtifactName) -> String {
+fn request_target(name: &ArtifactName) -> String {
     format!("{ENDPOINT}?name={}", utf8_percent_encode(&name.to_string(), NON_ALPHANUMERIC))
 }
 
 fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
     let token = row.last_token.as_ref().map(|token| format!(" with the token {token}"));
     let client = row.last_client.map(|address| format!(", by {address}"));
-    let pulled = [Some(last_pull(row)), client, token].into_iter().flatten().collect();
+    let pulled = [Some(format_last_pull(row)), client, token].into_iter().flatten().collect();
     let of = row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
     let shortage =
         row.shortage.map(|shortage| format!("replicas are missing, because {}", shortage.advice()));
     for (label, text) in [
         ("name", row.name.clone()),
-        ("revision", revision(row, false)),
+        ("revision", format_revision(row, false)),
         ("platforms", row.platforms.join(", ")),
         ("stored", format!("{}{of}", human_bytes(row.stored_bytes))),
-        ("complete", completeness(row)),
-        ("kept", keep(row)),
+        ("complete", format_completeness(row)),
+        ("kept", format_keep(row)),
         ("warning", shortage.unwrap_or_default()),
-        ("arrived", date(row.arrived_ms)),
+        ("arrived", format_date(row.arrived_ms)),
         ("pulls", row.pulls.to_string()),
         ("last pull", pulled),
     ] {
         if !text.is_empty() {
-            print_line(&format!("{label:<11}{}", harmless(&text)))?;
+            print_line(&format!("{label:<11}{}", escape_controls(&text)))?;
         }
     }
     print_clients(row)?;
@@ -362,11 +362,11 @@ fn print_clients(row: &ArtifactRow) -> std::io::Result<()> {
 
 /// Formats an artifact's revision as `REVISION (TAG, …)`. Omits the branches and tags if the row's name already shows them. `is_short`
 /// abbreviates a hash.
-fn revision(row: &ArtifactRow, is_short: bool) -> String {
+fn format_revision(row: &ArtifactRow, is_short: bool) -> String {
     let revision = row.revision.as_deref().unwrap_or("-");
     let digits = revision.rsplit(':').next().unwrap_or(revision);
     let is_hash = digits.len() >= 40 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let revision = if is_short && is_hash { &digits[..SHORT_DIGITS] } else { revision };
+    let revision = if is_short && is_hash { &digits[..SHORT_HASH_DIGITS] } else { revision };
     let is_in_name = |pointer: &String| row.name.ends_with(&format!(":{pointer}"));
     if row.pointers.iter().all(is_in_name) {
         revision.to_owned()
@@ -375,11 +375,11 @@ fn revision(row: &ArtifactRow, is_short: bool) -> String {
     }
 }
 
-fn completeness(row: &ArtifactRow) -> String {
+fn format_completeness(row: &ArtifactRow) -> String {
     match row.bytes {
         _ if row.complete => "yes".to_owned(),
         _ if row.state.lost_files > 0 => {
-            format!("no ({} lost)", counted(row.state.lost_files, "file"))
+            format!("no ({} lost)", count_with_noun(row.state.lost_files, "file"))
         }
         _ if row.state.lost => "no (list lost)".to_owned(),
         // Never 100, because something is missing.
@@ -391,7 +391,7 @@ fn completeness(row: &ArtifactRow) -> String {
     }
 }
 
-fn keep(row: &ArtifactRow) -> String {
+fn format_keep(row: &ArtifactRow) -> String {
     let KeptState { kept_files, total_files, .. } = row.state;
     let time = match (row.kept, row.kept_until_ms) {
         (false, _) => "no".to_owned(),
@@ -408,7 +408,7 @@ fn is_partly_kept(row: &ArtifactRow) -> bool {
     (1..row.state.total_files).contains(&row.state.kept_files)
 }
 
-fn last_pull(row: &ArtifactRow) -> String {
+fn format_last_pull(row: &ArtifactRow) -> String {
     row.last_pulled_ms.map_or("-".to_owned(), time_ago)
 }
 
@@ -417,7 +417,7 @@ pub(super) fn time_ago(then_ms: u64) -> String {
 }
 
 /// The day in UTC, as `2026-01-31`.
-pub(super) fn date(time_ms: Option<u64>) -> String {
+pub(super) fn format_date(time_ms: Option<u64>) -> String {
     time_ms.map_or("-".to_owned(), |ms| {
         utc_time(ms).chars().take_while(|character| *character != ' ').collect()
     })

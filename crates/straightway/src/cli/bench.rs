@@ -12,8 +12,8 @@ use serde_json::json;
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
-use super::output::{harmless, print_json, print_line, print_table};
-use super::typed_path::typed_path;
+use super::output::{escape_controls, print_json, print_line, print_table};
+use super::typed_path::path_parser;
 use crate::bench::{Bench, Latencies, Live, Mix, Options, Outcome, Side, Until};
 use crate::config::units::{duration, human_bytes, size};
 
@@ -50,7 +50,7 @@ pub(super) struct BenchArgs {
     #[arg(long)]
     keep: bool,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -62,7 +62,7 @@ fn object_size(text: &str) -> Result<usize, String> {
 
 impl BenchArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::data(global, self.token_file.as_ref())?;
+        let client = listeners::data_client(global, self.token_file.as_ref())?;
         let options = Options {
             connections: self.connections.into(),
             until: self.requests.map_or(Until::Elapsed(self.duration), Until::Requests),
@@ -207,8 +207,8 @@ fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
 fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
     print_line(&format!(
         "{}, {} of {}, {:.1} s\n",
-        crate::shown::counted(options.connections, "connection"),
-        crate::shown::counted(options.keys, "object"),
+        crate::shown::count_with_noun(options.connections, "connection"),
+        crate::shown::count_with_noun(options.keys, "object"),
         human_bytes(options.size as u64),
         outcome.elapsed.as_secs_f64()
     ))?;
@@ -232,7 +232,7 @@ fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
             .collect();
         print_table(&["failed", "requests"], &rows)?;
         if let Some(example) = &outcome.example {
-            print_line(&format!("one of them: {}", harmless(example)))?;
+            print_line(&format!("one of them: {}", escape_controls(example)))?;
         }
     }
     bars(&all.latencies)

@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 use straightway_artifacts::bundle::ImportedArtifact;
 use straightway_mirrors::bundle::{BundleReader, ImportMode};
 
-use super::output::harmless;
+use super::output::escape_controls;
 use crate::config::units::human_bytes;
 
 /// Collects the list of artifacts from the beginning of a bundle while the bundle is streamed.
@@ -68,5 +68,5 @@ pub(super) fn line_of(artifact: &Value) -> String {
         );
     }
     notes.extend((artifact["complete"] == false).then(|| "incomplete".to_owned()));
-    harmless(&format!("{name}@{revision} ({})", notes.join(", ")))
+    escape_controls(&format!("{name}@{revision} ({})", notes.join(", ")))
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::output::{harmless, print_json, print_line};
+use super::output::{escape_controls, print_json, print_line};
 use crate::config::file::{ConfigFile, ConfigFinding};
 use crate::config::groups::Settings;
 use crate::config::idle;
@@ -35,12 +35,12 @@ impl CheckArgs {
         if global.json {
             print_json(&json!({ "file": self.file, "errors": errors, "warnings": warnings }))?;
         } else {
-            let path = harmless(&self.file.display().to_string());
+            let path = escape_controls(&self.file.display().to_string());
             for finding in &file.findings {
-                print_line(&format!("{path}:{}", harmless(&finding.to_string())))?;
+                print_line(&format!("{path}:{}", escape_controls(&finding.to_string())))?;
             }
             if errors.is_empty() && !global.quiet {
-                let routes = match file.more.route.len() + mirrors(&file) {
+                let routes = match file.more.route.len() + count_mirrors(&file) {
                     0 => "no routes".to_owned(),
                     1 => "1 route".to_owned(),
                     several => format!("{several} routes"),
@@ -53,7 +53,7 @@ impl CheckArgs {
 }
 
 /// Counts the routes that the `mirror` setting creates.
-fn mirrors(file: &ConfigFile) -> usize {
+fn count_mirrors(file: &ConfigFile) -> usize {
     let routes = file.more.settings().unwrap_or_default().routes;
     routes.iter().skip(file.more.route.len()).filter(|route| route.mirror.is_some()).count()
 }

@@ -13,11 +13,11 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{print_json, print_line, print_table};
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 use crate::config::units::duration;
 
 /// Maximum size of a response body that the command reads, in bytes.
-const MAX_ANSWER: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// If removing a member takes longer than this, the command prints what it is waiting for.
 const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
@@ -27,7 +27,7 @@ pub(super) struct ClusterArgs {
     #[command(subcommand)]
     action: Action,
     /// File with the node's bearer token
-    #[arg(long, global = true, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, global = true, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -66,7 +66,7 @@ enum Action {
 
 impl ClusterArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let ask = async |method: Method, path: &'static str, body: Option<Value>| {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -76,20 +76,20 @@ impl ClusterArgs {
                     .boxed_unsync()
             });
             let reply = client.expect_success(method, path, path, headers, body).await?;
-            Ok::<Value, Failure>(serde_json::from_str(&reply.text(MAX_ANSWER).await)?)
+            Ok::<Value, Failure>(serde_json::from_str(&reply.text(MAX_RESPONSE_BYTES).await)?)
         };
         let may_explain =
             matches!(self.action, Action::Remove { .. }) && !global.quiet && !global.json;
         let (path, id) = match self.action {
             Action::Status => {
-                return status(global, &ask(Method::GET, "/api/cluster", None).await?);
+                return print_status(global, &ask(Method::GET, "/api/cluster", None).await?);
             }
             Action::Ticket { lifetime, learner } => {
-                let lifetime_s = lifetime_of(&lifetime)?.as_secs();
+                let lifetime_s = parse_lifetime(&lifetime)?.as_secs();
                 let role = if learner { "learner" } else { "voter" };
                 let wanted = json!({ "lifetime_s": lifetime_s, "role": role });
                 let answer = ask(Method::POST, "/api/cluster/ticket", Some(wanted)).await?;
-                return ticket(global, &answer);
+                return print_ticket(global, &answer);
             }
             Action::Add { id } => ("/api/cluster/add", id),
             Action::Remove { id } => ("/api/cluster/remove", id),
@@ -97,24 +97,24 @@ impl ClusterArgs {
         };
         let mut change = Box::pin(ask(Method::POST, path, Some(json!({ "id": id }))));
         if let Ok(answer) = tokio::time::timeout(NOTICE_AFTER, &mut change).await {
-            return status(global, &answer?);
+            return print_status(global, &answer?);
         }
         if may_explain {
             eprintln!(
                 "waiting for the voters to copy any kept files of member {id} and to agree on its removal; do not stop it meanwhile"
             );
         }
-        status(global, &change.await?)
+        print_status(global, &change.await?)
     }
 }
 
-fn lifetime_of(text: &str) -> Result<Duration, Failure> {
+fn parse_lifetime(text: &str) -> Result<Duration, Failure> {
     duration(text).map_err(|message| {
         crate::config::options::ConfigError::Value { key: "lifetime", message }.into()
     })
 }
 
-fn ticket(global: &GlobalOptions, answer: &Value) -> Result<(), Failure> {
+fn print_ticket(global: &GlobalOptions, answer: &Value) -> Result<(), Failure> {
     if global.json {
         print_json(&json!({ "ticket": answer["ticket"], "expires_ms": answer["expires_ms"] }))?;
     } else {
@@ -123,7 +123,7 @@ fn ticket(global: &GlobalOptions, answer: &Value) -> Result<(), Failure> {
     Ok(())
 }
 
-fn status(global: &GlobalOptions, status: &Value) -> Result<(), Failure> {
+fn print_status(global: &GlobalOptions, status: &Value) -> Result<(), Failure> {
     if global.json {
         print_json(status)?;
         return Ok(());

@@ -7,12 +7,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use straightway_proxy::usage::{UsageAmount, UsageKind, UsageLabel, UsageReport};
 
-use super::artifacts::{name_in, nothing_matches};
+use super::artifacts::{parse_name_unless_key, report_no_match};
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::names::fetch_json;
-use super::output::{harmless, print_json, print_table};
-use super::typed_path::typed_path;
+use super::output::{escape_controls, print_json, print_table};
+use super::typed_path::path_parser;
 use super::{listeners, names};
 use crate::client::authority_of;
 use crate::config::units::human_bytes;
@@ -29,7 +29,7 @@ pub(super) struct DuArgs {
     #[arg(long, default_value_t = 20, value_name = "ROWS", value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -44,7 +44,7 @@ struct UsageAnswer {
 impl DuArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         names::refuse_redacted(&self.prefix)?;
-        let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let host = authority_of(&global.url).unwrap_or_default();
         let [host, prefix] =
             [&host, &self.prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
@@ -55,8 +55,8 @@ impl DuArgs {
             print_json(&answer)?;
         }
         if usage.total == UsageAmount::default() {
-            let filter = name_in(&client, &self.prefix, true).await?;
-            nothing_matches(global, &self.prefix, filter.as_ref().map(|filter| &filter.name))?;
+            let filter = parse_name_unless_key(&client, &self.prefix, true).await?;
+            report_no_match(global, &self.prefix, filter.as_ref().map(|filter| &filter.name))?;
         }
         if global.json {
             return Ok(());
@@ -64,15 +64,15 @@ impl DuArgs {
         for MissingMember { id, name, reason } in missing_members {
             eprintln!(
                 "{}",
-                harmless(&format!("warning: member {id} ({name}) is left out: {reason}"))
+                escape_controls(&format!("warning: member {id} ({name}) is left out: {reason}"))
             );
         }
-        Ok(print_table(&["SIZE", "SHARE", "OBJECTS", "ROUTE", "PATH"], &table(&usage))?)
+        Ok(print_table(&["SIZE", "SHARE", "OBJECTS", "ROUTE", "PATH"], &table_rows(&usage))?)
     }
 }
 
 /// The lines that `du` prints: the rows, the sum of the omitted rows, the sum of each route if there are several, and the total.
-fn table(usage: &UsageReport) -> Vec<Vec<String>> {
+fn table_rows(usage: &UsageReport) -> Vec<Vec<String>> {
     let line = |amount: UsageAmount, route: &str, what: &str| {
         let share = 100.0 * amount.bytes as f64 / usage.total.bytes.max(1) as f64;
         let size = human_bytes(amount.bytes);
@@ -84,26 +84,26 @@ fn table(usage: &UsageReport) -> Vec<Vec<String>> {
     for row in &usage.rows {
         lines.push(line(
             row.amount,
-            owner(row.label.route.as_deref(), row.label.kind),
-            &path(&row.label),
+            owner_label(row.label.route.as_deref(), row.label.kind),
+            &format_path(&row.label),
         ));
     }
     lines.extend(usage.rest.map(|rest| line(rest, "", "(all smaller ones)")));
     if usage.routes.len() > 1 {
         lines.push(Vec::new());
         for sum in &usage.routes {
-            lines.push(line(sum.amount, owner(sum.route.as_deref(), sum.kind), "(sum)"));
+            lines.push(line(sum.amount, owner_label(sum.route.as_deref(), sum.kind), "(sum)"));
         }
     }
     lines.push(line(usage.total, "", "(total)"));
     lines
 }
 
-fn owner(route: Option<&str>, kind: UsageKind) -> &str {
+fn owner_label(route: Option<&str>, kind: UsageKind) -> &str {
     route.unwrap_or(if kind == UsageKind::Own { "(own objects)" } else { "(no route)" })
 }
 
-fn path(label: &UsageLabel) -> String {
+fn format_path(label: &UsageLabel) -> String {
     match label.kind {
         UsageKind::Own => label.prefix.clone(),
         UsageKind::Digests => format!("{} (known only by digest)", label.prefix),

@@ -11,10 +11,10 @@ use straightway_proxy::explain::StoredFacts;
 use super::artifacts::has_kind;
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::output::{harmless, print_json, print_line};
-use super::typed_path::typed_path;
+use super::output::{escape_controls, print_json, print_line};
+use super::typed_path::path_parser;
 use super::{listeners, names};
-use crate::admin::explain::question::field;
+use crate::admin::explain::question::parse_header_line;
 use crate::client::{ClientError, authority_of};
 use crate::config::units::{human_bytes, human_duration};
 use crate::objects::names::is_url;
@@ -28,10 +28,10 @@ pub(super) struct ExplainArgs {
     #[arg(value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
     /// A header of the request, as "Name: value"; repeatable
-    #[arg(long = "header", short = 'H', value_name = "FIELD", value_parser = header)]
+    #[arg(long = "header", short = 'H', value_name = "FIELD", value_parser = validate_header)]
     headers: Vec<String>,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -52,7 +52,7 @@ struct Explanation {
 impl ExplainArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         names::refuse_redacted(&self.name)?;
-        let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let path = format!("{ENDPOINT}?{}", self.query(&global.url));
         let sent = client.expect_success(Method::GET, ENDPOINT, &path, HeaderMap::new(), None);
         let reply = match sent.await {
@@ -67,8 +67,8 @@ impl ExplainArgs {
         if global.json {
             print_json(&answer)?;
         } else if !global.quiet {
-            for line in lines(serde_json::from_value(answer)?) {
-                print_line(&harmless(&line))?;
+            for line in format_lines(serde_json::from_value(answer)?) {
+                print_line(&escape_controls(&line))?;
             }
         }
         Ok(())
@@ -90,11 +90,11 @@ impl ExplainArgs {
     }
 }
 
-fn header(line: &str) -> Result<String, &'static str> {
-    field(line).map(|_| line.to_owned())
+fn validate_header(line: &str) -> Result<String, &'static str> {
+    parse_header_line(line).map(|_| line.to_owned())
 }
 
-fn lines(explanation: Explanation) -> Vec<String> {
+fn format_lines(explanation: Explanation) -> Vec<String> {
     let Explanation { route, key, result, reason, summary, stored, varies_by, advice, table } =
         explanation;
     let mut rows = vec![("route", route.unwrap_or_else(|| "none".to_owned())), ("key", key)];

@@ -20,14 +20,15 @@ use super::global::GlobalOptions;
 use super::import::contents_of;
 use super::list_file::ListFiles;
 use super::listeners;
-use super::output::{TransferBar, harmless, print_json, print_line};
-use super::typed_path::typed_path;
+use super::output::{TransferBar, escape_controls, print_json, print_line};
+use super::typed_path::path_parser;
 use crate::artifacts::export_fields::{
-    EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, WARNING,
+    EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER, MISSING_MEMBERS_HEADER,
+    WARNING_HEADER,
 };
 use crate::client::{ClientError, Progress as _, Reply, authority_of};
 use crate::config::units::human_bytes;
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 
 /// Number of bytes written at a time.
 const WRITE_BYTES: usize = 1 << 20;
@@ -44,7 +45,7 @@ pub(super) struct ExportArgs {
     #[command(flatten)]
     files: ListFiles,
     /// File to write; - for standard output
-    #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, short, value_name = "FILE", value_parser = path_parser())]
     output: PathBuf,
     /// Also export incomplete artifacts, as far as they are stored, and those without a keep while a member does not answer
     #[arg(long)]
@@ -53,10 +54,10 @@ pub(super) struct ExportArgs {
     #[arg(long)]
     with_needed: bool,
     /// Leave out the files of an earlier bundle, which the other site has imported; may be repeated
-    #[arg(long, value_name = "BUNDLE", value_parser = typed_path())]
+    #[arg(long, value_name = "BUNDLE", value_parser = path_parser())]
     since: Vec<PathBuf>,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -79,12 +80,14 @@ impl ExportArgs {
         bar.finish();
         let reply = written?;
         let [artifacts, left_out, bytes] =
-            [EXPORTED, LEFT_OUT, CONTENT_LENGTH.as_str()].map(|name| number(&reply, name));
-        let count = |number| counted(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
-        let names = texts(&reply, LEFT_OUT_NAME);
-        let warnings = texts(&reply, WARNING);
+            [EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, CONTENT_LENGTH.as_str()]
+                .map(|name| header_number(&reply, name));
+        let count =
+            |number| count_with_noun(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
+        let names = header_values(&reply, LEFT_OUT_NAME_HEADER);
+        let warnings = header_values(&reply, WARNING_HEADER);
         for text in &warnings {
-            eprintln!("warning: {}", harmless(text));
+            eprintln!("warning: {}", escape_controls(text));
         }
         for artifact in listing.artifacts.iter().filter(|artifact| artifact["complete"] == false) {
             eprintln!("warning: the bundle has only a part of {}", line_of(artifact));
@@ -93,10 +96,10 @@ impl ExportArgs {
             eprintln!(
                 "warning: left out {} of which too little is stored: {}",
                 count(left_out),
-                harmless(&names.join(", "))
+                escape_controls(&names.join(", "))
             );
         }
-        if number(&reply, MISSING_MEMBERS) > 0 {
+        if header_number(&reply, MISSING_MEMBERS_HEADER) > 0 {
             eprintln!(
                 "warning: not all members have answered, so the bundle may lack what only they have"
             );
@@ -114,12 +117,12 @@ impl ExportArgs {
         } else if !global.quiet && !is_stdout {
             listing.artifacts.iter().try_for_each(|artifact| print_line(&line_of(artifact)))?;
             if reused_files > 0 {
-                let files = counted(reused_files, "file");
+                let files = count_with_noun(reused_files, "file");
                 let size = human_bytes(reused_bytes);
                 print_line(&format!("left out {files} of earlier bundles, {size}"))?;
             }
             let line = format!("{}: {}, {}", path.display(), count(artifacts), human_bytes(bytes));
-            print_line(&harmless(&line))?;
+            print_line(&escape_controls(&line))?;
         }
         Ok(())
     }
@@ -152,7 +155,7 @@ impl ExportArgs {
     ) -> Result<Reply, Failure> {
         let (listed, lock) = self.files.read(|name| Ok(name.to_owned()))?;
         for text in &lock.warnings {
-            bar.beside(|| eprintln!("warning: {}", harmless(text)));
+            bar.suspend(|| eprintln!("warning: {}", escape_controls(text)));
         }
         let locked = lock.packages;
         if locked.is_empty() && !self.files.platform.is_empty() {
@@ -169,7 +172,7 @@ impl ExportArgs {
             return Err(Failure::Error(why.into()));
         }
         let since = self.earlier_files().await?;
-        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&ExportRequest {
             since,
             names: [self.names.clone(), listed].concat(),
@@ -190,23 +193,23 @@ impl ExportArgs {
             return Err(Failure::Error(why.into()));
         }
         let mut reply = answer?;
-        bar.total(number(&reply, CONTENT_LENGTH.as_str()));
+        bar.total(header_number(&reply, CONTENT_LENGTH.as_str()));
         let path = &self.output;
         if path.as_os_str() == "-" {
             copy(&mut reply, tokio::io::stdout(), path, bar, listing).await?;
         } else if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             // A pipe or a device, such as a tape, cannot be replaced.
-            let file = File::create(path).await.map_err(unwritable(path))?;
+            let file = File::create(path).await.map_err(write_error(path))?;
             copy(&mut reply, file, path, bar, listing).await?;
         } else {
-            replace(&mut reply, path, bar, listing).await?;
+            write_atomically(&mut reply, path, bar, listing).await?;
         }
         Ok(reply)
     }
 }
 
 /// Writes the bundle to `PATH.part`, and renames that once it is whole and flushed, so a failure leaves an earlier bundle intact.
-async fn replace(
+async fn write_atomically(
     reply: &mut Reply,
     path: &Path,
     bar: &TransferBar,
@@ -215,11 +218,11 @@ async fn replace(
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mut partial = path.clone().into_os_string();
     partial.push(".part");
-    let mut file = File::create(&partial).await.map_err(unwritable(path))?;
+    let mut file = File::create(&partial).await.map_err(write_error(path))?;
     let writing = async {
         copy(reply, &mut file, path, bar, listing).await?;
-        file.sync_all().await.map_err(unwritable(path))?;
-        Ok(tokio::fs::rename(&partial, path).await.map_err(unwritable(path))?)
+        file.sync_all().await.map_err(write_error(path))?;
+        Ok(tokio::fs::rename(&partial, path).await.map_err(write_error(path))?)
     };
     let written: Result<(), Failure> = writing.await;
     if written.is_err() {
@@ -241,23 +244,23 @@ async fn copy(
             let why = format!("the export broke off ({error}); the node's log has the reason");
             Failure::Error(why.into())
         })?;
-        to.write_all(&bytes).await.map_err(unwritable(path))?;
+        to.write_all(&bytes).await.map_err(write_error(path))?;
         listing.feed(&bytes);
         bar.advance(bytes.len() as u64);
     }
-    Ok(to.flush().await.map_err(unwritable(path))?)
+    Ok(to.flush().await.map_err(write_error(path))?)
 }
 
 /// Returns the percent-decoded values of all response headers called `name`.
-fn texts(reply: &Reply, name: &str) -> Vec<String> {
+fn header_values(reply: &Reply, name: &str) -> Vec<String> {
     let lines = reply.headers.get_all(name).iter();
     lines.map(|line| percent_decode(line.as_bytes()).decode_utf8_lossy().into_owned()).collect()
 }
 
-fn number(reply: &Reply, name: &str) -> u64 {
+fn header_number(reply: &Reply, name: &str) -> u64 {
     reply.header(name).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-fn unwritable(path: &Path) -> impl Fn(io::Error) -> ClientError {
+fn write_error(path: &Path) -> impl Fn(io::Error) -> ClientError {
     |source| ClientError::File { act: "writing", path: path.to_owned(), source }
 }

@@ -40,16 +40,16 @@ impl LocalFiles {
         // Links on the command line are followed, also to folders.
         let kind = match fs::metadata(path) {
             Ok(metadata) => metadata.file_type(),
-            Err(error) => return self.fail(path, unreadable(&error)),
+            Err(error) => return self.record_failure(path, unreadable_message(&error)),
         };
         if kind.is_dir() && !takes_folders {
-            return self.fail(path, "is a folder; give -r to store its files".to_owned());
+            return self.record_failure(path, "is a folder; give -r to store its files".to_owned());
         }
         // `.` and `/` have no name: their files stand right below the prefix.
         let name = match path.file_name().map(|name| name.to_str().ok_or(())) {
             None => String::new(),
             Some(Ok(name)) => name.to_owned(),
-            Some(Err(())) => return self.fail(path, NOT_UTF8.to_owned()),
+            Some(Err(())) => return self.record_failure(path, NOT_UTF8_MESSAGE.to_owned()),
         };
         let key = format!("{prefix}{name}");
         if kind.is_dir() {
@@ -68,12 +68,12 @@ impl LocalFiles {
             let mut entries = match entries {
                 Ok(entries) => entries,
                 Err(error) => {
-                    self.fail(&folder, unreadable(&error));
+                    self.record_failure(&folder, unreadable_message(&error));
                     continue;
                 }
             };
             if entries.is_empty() {
-                self.pass(&folder, "is empty; a node stores files only");
+                self.record_skipped(&folder, "is empty; a node stores files only");
             }
             entries.sort_by_key(fs::DirEntry::file_name);
             let mut below = Vec::new();
@@ -81,17 +81,17 @@ impl LocalFiles {
                 let path = entry.path();
                 let Some(key) = entry.file_name().to_str().map(|name| format!("{prefix}{name}"))
                 else {
-                    self.fail(&path, NOT_UTF8.to_owned());
+                    self.record_failure(&path, NOT_UTF8_MESSAGE.to_owned());
                     continue;
                 };
-                match entry.file_type().and_then(|kind| target(&path, kind)) {
+                match entry.file_type().and_then(|kind| resolve_file_type(&path, kind)) {
                     Ok(Target::Folder) => below.push((path, key + "/")),
                     // It may lead to a folder above itself.
                     Ok(Target::LinkedFolder) => {
-                        self.pass(&path, "is a link to a folder and was not followed");
+                        self.record_skipped(&path, "is a link to a folder and was not followed");
                     }
                     Ok(Target::Other(kind)) => self.add_file(&path, key, kind),
-                    Err(error) => self.fail(&path, unreadable(&error)),
+                    Err(error) => self.record_failure(&path, unreadable_message(&error)),
                 }
             }
             folders.extend(below.into_iter().rev());
@@ -104,7 +104,7 @@ impl LocalFiles {
         for file in std::mem::take(&mut self.found) {
             if let Some(other) = first.get(&file.key) {
                 let why = format!("has the key {:?}, as {} does", file.key, other.display());
-                self.fail(&file.path, why);
+                self.record_failure(&file.path, why);
             } else {
                 first.insert(file.key.clone(), file.path.clone());
                 self.found.push(file);
@@ -114,21 +114,22 @@ impl LocalFiles {
 
     fn add_file(&mut self, path: &Path, key: String, kind: FileType) {
         if !kind.is_file() {
-            return self.pass(path, "is a device, pipe or socket; store it with put FILE KEY");
+            return self
+                .record_skipped(path, "is a device, pipe or socket; store it with put FILE KEY");
         }
         match fs::metadata(path) {
             Ok(metadata) => {
                 self.found.push(LocalFile { path: path.to_path_buf(), key, len: metadata.len() });
             }
-            Err(error) => self.fail(path, unreadable(&error)),
+            Err(error) => self.record_failure(path, unreadable_message(&error)),
         }
     }
 
-    fn fail(&mut self, path: &Path, why: String) {
+    fn record_failure(&mut self, path: &Path, why: String) {
         self.skipped.push(SkippedPath { path: path.to_path_buf(), why, is_failure: true });
     }
 
-    fn pass(&mut self, path: &Path, why: &str) {
+    fn record_skipped(&mut self, path: &Path, why: &str) {
         self.skipped.push(SkippedPath {
             path: path.to_path_buf(),
             why: why.to_owned(),
@@ -137,10 +138,10 @@ impl LocalFiles {
     }
 }
 
-const NOT_UTF8: &str =
+const NOT_UTF8_MESSAGE: &str =
     "has a name that is not UTF-8, as keys are; rename it, or store it with put FILE KEY";
 
-fn unreadable(error: &io::Error) -> String {
+fn unreadable_message(error: &io::Error) -> String {
     format!("cannot be read: {error}")
 }
 
@@ -151,7 +152,7 @@ enum Target {
 }
 
 /// The type of the file at `path`. A symbolic link is followed, so that its target is stored under the link's name.
-fn target(path: &Path, kind: FileType) -> io::Result<Target> {
+fn resolve_file_type(path: &Path, kind: FileType) -> io::Result<Target> {
     if !kind.is_symlink() {
         return Ok(if kind.is_dir() { Target::Folder } else { Target::Other(kind) });
     }

@@ -38,12 +38,12 @@ impl FsckArgs {
         if global.json {
             print_json(&as_json(file, &report))?;
         } else {
-            Self::tell(file, &report, global.quiet)?;
+            Self::print_report(file, &report, global.quiet)?;
         }
         if report.is_clean() { Ok(()) } else { Err(Failure::Printed) }
     }
 
-    fn tell(file: &Path, report: &FsckReport, quiet: bool) -> std::io::Result<()> {
+    fn print_report(file: &Path, report: &FsckReport, quiet: bool) -> std::io::Result<()> {
         for what in &report.metadata_damage {
             print_line(&format!("metadata: {what}"))?;
         }
@@ -62,7 +62,7 @@ impl FsckArgs {
         print_line(&format!(
             "{}: {verdict}; {} of {}, {} of {} regions in use",
             file.display(),
-            crate::shown::counted(report.objects, "object"),
+            crate::shown::count_with_noun(report.objects, "object"),
             human_bytes(report.bytes),
             report.regions_used,
             report.regions,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::local_node::LocalNode;
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 
 /// Options of every command that talks to a node.
 #[derive(Debug, Clone, Args)]
@@ -22,7 +22,7 @@ pub(super) struct GlobalOptions {
     #[arg(long, global = true, env = "STRAIGHTWAY_ADMIN_URL", value_name = "URL")]
     pub(super) admin_url: Option<String>,
     /// Certificates (PEM) to trust for https [default: those of the system]
-    #[arg(long, global = true, env = "STRAIGHTWAY_CA_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, global = true, env = "STRAIGHTWAY_CA_FILE", value_name = "FILE", value_parser = path_parser())]
     pub(super) ca_file: Option<PathBuf>,
     /// Print JSON for programs instead of text for people
     #[arg(long, global = true)]

@@ -30,11 +30,11 @@ const COMMAND_GROUPS: &[(&str, &str)] = &[
 ];
 
 /// The flags that `-h` shows.
-const COMMON: &str =
+const COMMON_FLAGS: &str =
     "origin mirror offline listen admin tls-cert tls-key cache size token-file access-log config";
 
 /// The flag groups in the help of `serve`, in display order, as `(heading, space-separated flags)`.
-const GROUPS: &[(&str, &str)] = &[
+const FLAG_GROUPS: &[(&str, &str)] = &[
     (
         "Origins and protocols",
         "origin mirror offline host-header origin-ca-file proxy no-proxy fill-connections web protocol",
@@ -88,12 +88,12 @@ pub(super) fn with_overview(program: Command) -> Command {
 }
 
 /// Sorts the flags of `serve` into their groups.
-pub(super) fn in_groups(mut serve: Command) -> Command {
-    for &(heading, names) in GROUPS {
+pub(super) fn group_flags(mut serve: Command) -> Command {
+    for &(heading, names) in FLAG_GROUPS {
         for (place, name) in names.split(' ').enumerate() {
             let flag = serve.get_arguments().find(|flag| flag.get_long() == Some(name));
             let Some(id) = flag.map(|flag| flag.get_id().to_string()) else { continue };
-            let is_common = COMMON.split(' ').any(|common| common == name);
+            let is_common = COMMON_FLAGS.split(' ').any(|common| common == name);
             // This moves the flag to the end, and headings are shown in the order of their first flags.
             serve = serve.mut_arg(id, |flag| {
                 let flag = flag.help_heading(heading).display_order(place);
@@ -101,12 +101,12 @@ pub(super) fn in_groups(mut serve: Command) -> Command {
             });
         }
     }
-    serve.long_about(ABOUT_SERVE).after_long_help(index())
+    serve.long_about(ABOUT_SERVE).after_long_help(render_flag_index())
 }
 
 /// Renders a compact list of all `serve` flags that fits on one screen.
-fn index() -> String {
-    let groups = GROUPS
+fn render_flag_index() -> String {
+    let groups = FLAG_GROUPS
         .iter()
         .map(|(heading, names)| format!(" {heading}:\n  --{}", names.replace(' ', " --")));
     format!("Index:\n{}", groups.collect::<Vec<_>>().join("\n"))

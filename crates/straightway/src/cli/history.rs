@@ -11,8 +11,8 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::names::fetch_json;
-use super::output::{harmless, print_json, print_table};
-use super::typed_path::typed_path;
+use super::output::{escape_controls, print_json, print_table};
+use super::typed_path::path_parser;
 use crate::client::{Client, ClientError};
 use crate::config::units::human_duration;
 use crate::shown::utc_time;
@@ -22,7 +22,7 @@ const HEADINGS: [&str; 5] = ["TIME (UTC)", "TOKEN", "CLIENT", "ACTION", "WHAT"];
 /// Maximum number of artifacts that the table shows per change.
 const MAX_ARTIFACTS: usize = 20;
 /// Number of hex digits to which the table shortens a commit hash or digest.
-const SHORT_DIGITS: usize = 12;
+const SHORT_HASH_DIGITS: usize = 12;
 /// Digits of a whole commit hash.
 const COMMIT_DIGITS: usize = 40;
 
@@ -35,13 +35,13 @@ pub(super) struct HistoryArgs {
     #[arg(long, short = 'n', default_value_t = 50, value_name = "CHANGES", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
     /// File with the node's admin token, without which a node with tokens does not say who made a change
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
 impl HistoryArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let admin = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        let admin = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let name = self.name.unwrap_or_default();
         let encoded = utf8_percent_encode(&name, NON_ALPHANUMERIC);
         let list =
@@ -56,7 +56,7 @@ impl HistoryArgs {
             print_table(&HEADINGS, &list.changes.iter().flat_map(rows).collect::<Vec<_>>())?;
         }
         for note in notes(&list, &name) {
-            eprintln!("note: {}", harmless(&note));
+            eprintln!("note: {}", escape_controls(&note));
         }
         Ok(())
     }
@@ -78,7 +78,7 @@ async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, Failure> {
 fn rows(change: &ListedChange) -> Vec<Vec<String>> {
     let shown = change.artifacts.iter().take(MAX_ARTIFACTS);
     let mut subjects: Vec<_> =
-        shown.map(|item| described(item, change.target.as_deref())).collect();
+        shown.map(|item| describe_item(item, change.target.as_deref())).collect();
     let further = change.artifacts.len() - subjects.len();
     if subjects.is_empty() {
         subjects.extend(change.target.clone());
@@ -101,26 +101,26 @@ fn rows(change: &ListedChange) -> Vec<Vec<String>> {
     subjects.into_iter().map(row).collect()
 }
 
-fn described(item: &HistoryItem, target: Option<&str>) -> String {
+fn describe_item(item: &HistoryItem, target: Option<&str>) -> String {
     let mut details: Vec<String> = item.tags.iter().map(ToString::to_string).collect();
-    details.extend(item.from.as_deref().map(|from| format!("from {}", shortened(from))));
+    details.extend(item.from.as_deref().map(|from| format!("from {}", shorten_hash(from))));
     details.extend(item.keep.map(|length| match length {
         HoldLength::Forever => "kept forever".to_owned(),
         HoldLength::Millis(ms) => format!("kept for {}", human_duration(Duration::from_millis(ms))),
     }));
     let target = target.filter(|target| !item.name.starts_with(*target));
     details.extend(target.map(|target| format!("selected by: {target}")));
-    let name = shortened(&item.name);
+    let name = shorten_hash(&item.name);
     if details.is_empty() { name.to_owned() } else { format!("{name} ({})", details.join(", ")) }
 }
 
-/// Shortens a trailing commit hash or digest to [`SHORT_DIGITS`] digits. Other text is returned unchanged.
-fn shortened(text: &str) -> &str {
+/// Shortens a trailing commit hash or digest to [`SHORT_HASH_DIGITS`] digits. Other text is returned unchanged.
+fn shorten_hash(text: &str) -> &str {
     let start = text.rfind(['@', ':']).map_or(0, |at| at + 1);
     let version = &text[start..];
     let is_digest =
         version.len() >= COMMIT_DIGITS && version.bytes().all(|byte| byte.is_ascii_hexdigit());
-    if is_digest { &text[..start + SHORT_DIGITS] } else { text }
+    if is_digest { &text[..start + SHORT_HASH_DIGITS] } else { text }
 }
 
 /// Notes about the changes that the table does not show.
@@ -168,6 +168,6 @@ mod tests {
             keep: None,
         };
         let expected = "docker:app@sha256:bbbbbbbbbbbb (latest, from sha256:aaaaaaaaaaaa)";
-        assert_eq!(described(&item, None), expected);
+        assert_eq!(describe_item(&item, None), expected);
     }
 }

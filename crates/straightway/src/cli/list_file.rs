@@ -7,7 +7,7 @@ use clap::Args;
 use straightway_artifacts::lock::{Lock, LockFormat, MAX_FILE_BYTES, Machine, PythonVersion};
 use straightway_artifacts::warm::Platform;
 
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 use crate::config::encoding;
 use crate::config::options::ConfigError;
 use crate::config::units::clean;
@@ -16,7 +16,7 @@ use crate::config::units::clean;
 #[derive(Debug, Args)]
 pub(super) struct ListFiles {
     /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm or Yarn; - for standard input; repeatable
-    #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, short, value_name = "FILE", value_parser = path_parser())]
     file: Vec<PathBuf>,
     /// Platform of a lock's packages, and of the images to warm, such as linux/arm64, or all; repeatable [default: linux, with this machine's architecture]
     #[arg(long, value_name = "OS/ARCH", value_delimiter = ',')]

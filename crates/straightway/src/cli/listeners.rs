@@ -5,7 +5,7 @@ use tokio::net::TcpStream;
 
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::typed_path::cleaned;
+use super::typed_path::clean_path;
 use crate::client::{Client, admin_url_of};
 use crate::config::options::{ConfigError, read_token};
 use crate::config::settings::Secret;
@@ -15,45 +15,49 @@ const DEFAULT_ADMIN: &str = "127.0.0.1:8081";
 const TOKEN_VARIABLE: &str = "STRAIGHTWAY_TOKEN_FILE";
 
 /// Creates a data listener client for a command that modifies objects.
-pub(super) fn data(
+pub(super) fn data_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
-    client(global, &global.url, token)
+    build_client(global, &global.url, token)
 }
 
 /// Creates a data listener client for a read-only command.
-pub(super) fn data_to_read(
+pub(super) fn data_read_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
-    let token = token_to_read(token_file)?;
-    Ok(client(global, &global.url, token)?.keep_token_back())
+    let token = load_read_token(token_file)?;
+    Ok(build_client(global, &global.url, token)?.keep_token_back())
 }
 
 /// Creates an admin listener client for a command that makes changes.
-pub(super) async fn admin(
+pub(super) async fn admin_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
     let url = admin_url(global, DEFAULT_ADMIN).await;
-    client(global, &url, token)
+    build_client(global, &url, token)
 }
 
 /// Creates an admin listener client for a read-only command.
-pub(super) async fn admin_to_read(
+pub(super) async fn admin_read_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
-    let token = token_to_read(token_file)?;
+    let token = load_read_token(token_file)?;
     let url = admin_url(global, DEFAULT_ADMIN).await;
-    Ok(client(global, &url, token)?.keep_token_back())
+    Ok(build_client(global, &url, token)?.keep_token_back())
 }
 
 /// Creates a client for `url`. If `token` is `None` and `url` points to the node in the local configuration file, uses that file's token.
-fn client(global: &GlobalOptions, url: &str, mut token: Option<Secret>) -> Result<Client, Failure> {
+fn build_client(
+    global: &GlobalOptions,
+    url: &str,
+    mut token: Option<Secret>,
+) -> Result<Client, Failure> {
     let ca_file = global.ca_file.as_deref();
     let node = match &global.local {
         Some(Ok(node)) if node.listens_at(url) => node,
@@ -65,7 +69,7 @@ fn client(global: &GlobalOptions, url: &str, mut token: Option<Secret>) -> Resul
     let mut note = format!("the address is that of {}", node.label);
     if let Some(file) = node.token_file.as_ref().filter(|_| token.is_none()) {
         // Many commands need no token, so one that is out of reach is no error yet.
-        let read = node.token(file);
+        let read = node.load_token(file);
         note = match &read {
             Ok(_) => format!("{note}, and the token that of {}", file.display()),
             Err(why) => format!("{note}, but {why}"),
@@ -82,19 +86,20 @@ fn client(global: &GlobalOptions, url: &str, mut token: Option<Secret>) -> Resul
     }
     // No authority can vouch for the listener's address if the certificate has only the public name.
     let certificate = node.certificate.as_ref().filter(|_| ca_file.is_none());
-    let client = match certificate.map(|file| Client::pinning(url, token.clone(), file)) {
-        Some(Ok(client)) => client,
-        _ => Client::new(url, token, ca_file)?,
-    };
+    let client =
+        match certificate.map(|file| Client::with_pinned_certificate(url, token.clone(), file)) {
+            Some(Ok(client)) => client,
+            _ => Client::new(url, token, ca_file)?,
+        };
     Ok(client.with_note(Some(note.as_str())))
 }
 
 /// Loads the token for a read-only command. Such commands rarely need a token, so an unreadable `token_file` is ignored if its path came
 /// from the environment.
-fn token_to_read(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigError> {
+fn load_read_token(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigError> {
     let Some(path) = token_file else { return Ok(None) };
     let is_of_environment =
-        std::env::var_os(TOKEN_VARIABLE).is_some_and(|file| cleaned(file.into()) == *path);
+        std::env::var_os(TOKEN_VARIABLE).is_some_and(|file| clean_path(file.into()) == *path);
     match read_token(path) {
         Err(_) if is_of_environment => Ok(None),
         token => token.map(Some),

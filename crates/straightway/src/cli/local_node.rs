@@ -10,7 +10,7 @@ use crate::client::address_of;
 use crate::config::options::{DEFAULT_FILE, read_token};
 use crate::config::outline::{self, ConfigOutline, check_regular};
 use crate::config::settings::{NodeSettings, Secret};
-use crate::config::values::path;
+use crate::config::values::parse_path;
 use crate::state::addresses::NodeAddresses;
 
 const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
@@ -41,7 +41,7 @@ impl LocalNode {
     pub(super) fn find() -> Option<Result<Self, String>> {
         let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
         let named = variable(CONFIG_VARIABLE);
-        let file = path(named.as_deref().unwrap_or(DEFAULT_FILE));
+        let file = parse_path(named.as_deref().unwrap_or(DEFAULT_FILE));
         if named.is_none() {
             let owner = file.symlink_metadata().ok()?.uid();
             if owner != 0 && owner != rustix::process::geteuid().as_raw() {
@@ -50,7 +50,7 @@ impl LocalNode {
                 )));
             }
         }
-        let node = Self::read(&file, named.is_some(), variable, is_of_this_machine);
+        let node = Self::read(&file, named.is_some(), variable, is_local_address);
         Some(node.map_err(|why| format!("{} is not used: {why}", file.display())))
     }
 
@@ -64,8 +64,8 @@ impl LocalNode {
         let text = |key: &str| {
             variable(&format!("STRAIGHTWAY_{}", key.to_uppercase())).or_else(|| outline.text(key))
         };
-        let listeners = |key: &str| text(key).as_deref().map(outline::listeners).transpose();
-        let file_of = |key: &str| text(key).as_deref().map(path);
+        let listeners = |key: &str| text(key).as_deref().map(outline::parse_listeners).transpose();
+        let file_of = |key: &str| text(key).as_deref().map(parse_path);
         // The node resolves paths in its working directory, which is usually that of the file.
         let locate = |name: PathBuf| {
             let beside = file.with_file_name("").join(&name);
@@ -79,11 +79,11 @@ impl LocalNode {
         let mut data: Vec<_> = first.into_iter().map(|address| (scheme, address)).collect();
         data.extend(plain.into_iter().map(|address| ("http", address)));
         data.retain(|(_, address)| address.port() != 0);
-        data.sort_by_key(rank);
+        data.sort_by_key(listener_sort_key);
         let named_admin = listeners("admin")?.and_then(|all| all.first().copied());
         let admin = named_admin.unwrap_or(defaults.admin);
         let mut addresses = data.iter().map(|(_, address)| *address).chain([admin]);
-        if let Some(foreign) = addresses.find(|address| !is_local(reachable(*address))) {
+        if let Some(foreign) = addresses.find(|address| !is_local(connect_address(*address))) {
             return Err(format!(
                 "{foreign} is no address of this machine; name the node with --url"
             ));
@@ -115,60 +115,62 @@ impl LocalNode {
     }
 
     /// Replaces the configured addresses with the addresses that the running node actually listens on.
-    pub(super) fn move_to(&mut self, running: &NodeAddresses, admin: SocketAddr) {
+    pub(super) fn adopt_addresses(&mut self, running: &NodeAddresses, admin: SocketAddr) {
         self.admin = admin;
         let mut data: Vec<_> = running.http.iter().map(|address| ("http", *address)).collect();
         data.extend(running.https.iter().map(|address| ("https", *address)));
-        data.retain(|(_, address)| is_of_this_machine(reachable(*address)));
-        data.sort_by_key(rank);
+        data.retain(|(_, address)| is_local_address(connect_address(*address)));
+        data.sort_by_key(listener_sort_key);
         if !data.is_empty() {
             self.data = data;
         }
     }
 
     /// Whether this node's preferred data listener is among the addresses in `running`.
-    pub(super) fn is_among(&self, running: &NodeAddresses) -> bool {
+    pub(super) fn matches_addresses(&self, running: &NodeAddresses) -> bool {
         let Some(&(scheme, wanted)) = self.data.first() else { return false };
         let listeners = if scheme == "https" { &running.https } else { &running.http };
         listeners.iter().any(|listener| {
-            *listener == reachable(wanted)
+            *listener == connect_address(wanted)
                 || (listener.ip().is_unspecified() && listener.port() == wanted.port())
         })
     }
 
     /// Returns the address for connecting to the preferred data listener. `None` if all configured ports are 0.
-    pub(super) fn data(&self) -> Option<SocketAddr> {
-        self.data.first().map(|(_, address)| reachable(*address))
+    pub(super) fn data_address(&self) -> Option<SocketAddr> {
+        self.data.first().map(|(_, address)| connect_address(*address))
     }
 
-    pub(super) fn admin(&self) -> SocketAddr {
-        reachable(self.admin)
+    pub(super) fn admin_address(&self) -> SocketAddr {
+        connect_address(self.admin)
     }
 
     /// The URL of the preferred data listener. `None` if the configured port is 0, so the real port is unknown.
     pub(super) fn url(&self) -> Option<String> {
-        self.data.first().map(|(scheme, address)| format!("{scheme}://{}", reachable(*address)))
+        self.data
+            .first()
+            .map(|(scheme, address)| format!("{scheme}://{}", connect_address(*address)))
     }
 
     /// The URL of the admin listener. `None` if the configured port is 0, so the real port is unknown.
     pub(super) fn admin_url(&self) -> Option<String> {
-        (self.admin.port() != 0).then(|| format!("http://{}", reachable(self.admin)))
+        (self.admin.port() != 0).then(|| format!("http://{}", connect_address(self.admin)))
     }
 
     /// Whether `url` certainly points to one of this node's listeners. False if the host would need a DNS lookup.
     pub(super) fn listens_at(&self, url: &str) -> bool {
-        let Some(address) = address_of(url).map(reachable) else { return false };
+        let Some(address) = address_of(url).map(connect_address) else { return false };
         self.data.iter().map(|(_, listener)| listener).chain([&self.admin]).any(|listener| {
             let takes_all = listener.ip().is_unspecified()
                 && listener.port() == address.port()
                 && (listener.is_ipv6() || address.is_ipv4());
-            *listener == address || (takes_all && is_of_this_machine(address))
+            *listener == address || (takes_all && is_local_address(address))
         })
     }
 
     /// Reads the token in `file`. Unless the user chose the configuration file explicitly, `file` must be inside that file's folder or end
     /// in `.token`. This prevents an untrusted configuration from sending an arbitrary file as a token.
-    pub(super) fn token(&self, file: &Path) -> Result<Secret, String> {
+    pub(super) fn load_token(&self, file: &Path) -> Result<Secret, String> {
         check_regular(file)?;
         let real = file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
         let folder = self.file.with_file_name(".").canonicalize();
@@ -185,13 +187,13 @@ impl LocalNode {
 }
 
 /// The sort key of a data listener. Commands prefer one without TLS, then the default address, and then one on loopback.
-fn rank((scheme, address): &(&'static str, SocketAddr)) -> [bool; 3] {
-    let is_default = NodeSettings::default().listen.contains(&reachable(*address));
+fn listener_sort_key((scheme, address): &(&'static str, SocketAddr)) -> [bool; 3] {
+    let is_default = NodeSettings::default().listen.contains(&connect_address(*address));
     [*scheme == "https", !is_default, !address.ip().is_loopback()]
 }
 
 /// Returns an address for connecting to `listener`. A wildcard IP address such as `0.0.0.0` is replaced with loopback.
-pub(super) fn reachable(listener: SocketAddr) -> SocketAddr {
+pub(super) fn connect_address(listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() {
         (Ipv4Addr::LOCALHOST, listener.port()).into()
     } else {
@@ -201,7 +203,7 @@ pub(super) fn reachable(listener: SocketAddr) -> SocketAddr {
 
 /// Whether `address` belongs to this machine, according to the routing table. Sends no packet. Trying to bind the address would be
 /// unreliable, because `ip_nonlocal_bind` allows binding any address.
-fn is_of_this_machine(address: SocketAddr) -> bool {
+fn is_local_address(address: SocketAddr) -> bool {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let source = || -> std::io::Result<SocketAddr> {
@@ -279,8 +281,8 @@ mod tests {
         std::os::unix::fs::symlink(&password, &link).unwrap();
         let mut node = node(dir.path(), "[[token]]\nfile = 'admin.token'").unwrap();
         assert_eq!(node.token_file.as_ref(), Some(&link));
-        assert!(node.token(&link).is_err());
+        assert!(node.load_token(&link).is_err());
         node.is_named = true;
-        assert_eq!(node.token(&link).unwrap().expose(), "s3cret");
+        assert_eq!(node.load_token(&link).unwrap().expose(), "s3cret");
     }
 }

@@ -5,7 +5,7 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
-use crate::shown::{harmless, harmless_json};
+use crate::shown::{escape_controls, escape_json_controls};
 
 /// Formats the fields of a line of the text log, with control characters escaped.
 pub(super) struct EscapedFields;
@@ -18,7 +18,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     ) -> fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&harmless(&text))
+        writer.write_str(&escape_controls(&text))
     }
 }
 
@@ -27,7 +27,7 @@ pub(super) struct EscapedJson;
 
 impl io::Write for EscapedJson {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(harmless_json(&String::from_utf8_lossy(line)).as_bytes())?;
+        io::stderr().write_all(escape_json_controls(&String::from_utf8_lossy(line)).as_bytes())?;
         Ok(line.len())
     }
 

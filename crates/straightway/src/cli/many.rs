@@ -8,7 +8,7 @@ use http::StatusCode;
 
 use super::failure::Failure;
 use super::files::{LocalFile, SkippedPath};
-use super::output::{TransferBar, harmless, print_error};
+use super::output::{TransferBar, escape_controls, print_error};
 use crate::client::{ClientError, Progress};
 
 /// Adds the progress of one file to the bar for all files.
@@ -18,7 +18,7 @@ pub(super) struct FileProgress {
 }
 
 impl FileProgress {
-    pub(super) fn of(bar: &Arc<TransferBar>) -> Arc<Self> {
+    pub(super) fn new(bar: &Arc<TransferBar>) -> Arc<Self> {
         Arc::new(Self { bar: bar.clone(), done: AtomicU64::new(0) })
     }
 }
@@ -34,7 +34,7 @@ impl Progress for FileProgress {
 
 /// Runs `act` on each file, at most `jobs` at a time. Reports a file that fails and goes on, unless the others would fail too (no
 /// connection, wrong token). Returns whether all succeeded.
-pub(super) async fn each<F: Future<Output = Result<(), Failure>>>(
+pub(super) async fn for_each_file<F: Future<Output = Result<(), Failure>>>(
     files: Vec<LocalFile>,
     jobs: usize,
     bar: &TransferBar,
@@ -46,9 +46,9 @@ pub(super) async fn each<F: Future<Output = Result<(), Failure>>>(
     while let Some(outcome) = outcomes.next().await {
         match outcome {
             Ok(()) => {}
-            Err(Failure::Error(error)) if is_of_one_file(&*error) => {
+            Err(Failure::Error(error)) if is_per_file_error(&*error) => {
                 all = false;
-                bar.beside(|| print_error(&*error, json));
+                bar.suspend(|| print_error(&*error, json));
             }
             Err(failure) => return Err(failure),
         }
@@ -57,7 +57,7 @@ pub(super) async fn each<F: Future<Output = Result<(), Failure>>>(
 }
 
 /// Whether `error` affects only one file, so that the remaining files may still succeed.
-fn is_of_one_file(error: &(dyn std::error::Error + 'static)) -> bool {
+fn is_per_file_error(error: &(dyn std::error::Error + 'static)) -> bool {
     match error.downcast_ref() {
         Some(ClientError::Refused { status, .. }) => *status != StatusCode::UNAUTHORIZED,
         Some(ClientError::File { .. } | ClientError::Digest { .. }) => true,
@@ -66,11 +66,15 @@ fn is_of_one_file(error: &(dyn std::error::Error + 'static)) -> bool {
 }
 
 /// Prints an error or a warning for each skipped path. Returns true if there were no errors.
-pub(super) fn tell_skipped(skipped: &[SkippedPath], quiet: bool) -> bool {
+pub(super) fn print_skipped(skipped: &[SkippedPath], quiet: bool) -> bool {
     for SkippedPath { path, why, is_failure } in skipped {
         let word = if *is_failure { "error" } else { "warning" };
         if *is_failure || !quiet {
-            eprintln!("{word}: {} {}", harmless(&path.display().to_string()), harmless(why));
+            eprintln!(
+                "{word}: {} {}",
+                escape_controls(&path.display().to_string()),
+                escape_controls(why)
+            );
         }
     }
     skipped.iter().all(|path| !path.is_failure)

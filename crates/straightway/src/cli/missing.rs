@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::output::harmless;
+use super::output::escape_controls;
 use crate::objects::MissingMember;
 
 /// The cluster members that did not respond, collected over several admin API responses.
@@ -11,7 +11,7 @@ use crate::objects::MissingMember;
 pub(super) struct MissingMembers(BTreeMap<u64, MissingMember>);
 
 impl MissingMembers {
-    pub(super) fn of(members: Vec<MissingMember>) -> Self {
+    pub(super) fn new(members: Vec<MissingMember>) -> Self {
         Self(members.into_iter().map(|member| (member.id, member)).collect())
     }
 
@@ -29,8 +29,8 @@ impl MissingMembers {
     /// message, such as `"listed"` or `"counted"`.
     pub(super) fn warn(&self, done: &str) {
         for MissingMember { id, name, reason } in self.0.values() {
-            let name = harmless(name);
-            let reason = harmless(reason);
+            let name = escape_controls(name);
+            let reason = escape_controls(reason);
             eprintln!("warning: the responses on member {id} ({name}) are not {done}: {reason}");
         }
     }

@@ -151,13 +151,13 @@ pub fn main() -> ExitCode {
     let matches = parse(&arguments).unwrap_or_else(|error| error.exit());
     let Cli { mut global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
-    if let Err(why) = node_choice::settle(&mut global, &matches) {
+    if let Err(why) = node_choice::resolve_addresses(&mut global, &matches) {
         return exit_code(Err(Failure::Error(why.into())), &global);
     }
     let warnings = variables::warnings(&self::command());
     if !global.quiet && !global.json && !matches!(command, Command::Serve(_)) {
         for warning in &warnings {
-            eprintln!("warning: {}", output::harmless(warning));
+            eprintln!("warning: {}", output::escape_controls(warning));
         }
     }
     if global.quiet && !global.json && command.only_reports() {
@@ -166,28 +166,28 @@ pub fn main() -> ExitCode {
     let outcome = match command {
         Command::Serve(serve) => serve.run(&global, &matches, &warnings),
         Command::Check(check) => check.run(&global),
-        Command::Put(put) => talk(put.run(&global)),
-        Command::Sync(sync) => talk(sync.run(&global)),
-        Command::Get(get) => talk(get.run(&global)),
-        Command::Warm(warm) => talk(warm.run(&global)),
-        Command::Export(export) => talk(export.run(&global)),
-        Command::Import(import) => talk(import.run(&global)),
-        Command::Verify(verify) => talk(verify.run(&global)),
-        Command::History(history) => talk(history.run(&global)),
-        Command::Ls(ls) => talk(ls.run(&global)),
-        Command::Du(du) => talk(du.run(&global)),
-        Command::Stat(stat) => talk(stat.run(&global)),
-        Command::Explain(explain) => talk(explain.run(&global)),
-        Command::Rm(rm) => talk(rm.run(&global)),
-        Command::Prune(prune) => talk(prune.run(&global)),
-        Command::Purge(purge) => talk(purge.run(&global)),
-        Command::Reload(reload) => talk(reload.run(&global)),
-        Command::Watch(watch) => talk(watch.run(&global)),
-        Command::Top(top) => talk(top.run(&global)),
-        Command::Cluster(cluster) => talk(cluster.run(&global)),
+        Command::Put(put) => run_client_command(put.run(&global)),
+        Command::Sync(sync) => run_client_command(sync.run(&global)),
+        Command::Get(get) => run_client_command(get.run(&global)),
+        Command::Warm(warm) => run_client_command(warm.run(&global)),
+        Command::Export(export) => run_client_command(export.run(&global)),
+        Command::Import(import) => run_client_command(import.run(&global)),
+        Command::Verify(verify) => run_client_command(verify.run(&global)),
+        Command::History(history) => run_client_command(history.run(&global)),
+        Command::Ls(ls) => run_client_command(ls.run(&global)),
+        Command::Du(du) => run_client_command(du.run(&global)),
+        Command::Stat(stat) => run_client_command(stat.run(&global)),
+        Command::Explain(explain) => run_client_command(explain.run(&global)),
+        Command::Rm(rm) => run_client_command(rm.run(&global)),
+        Command::Prune(prune) => run_client_command(prune.run(&global)),
+        Command::Purge(purge) => run_client_command(purge.run(&global)),
+        Command::Reload(reload) => run_client_command(reload.run(&global)),
+        Command::Watch(watch) => run_client_command(watch.run(&global)),
+        Command::Top(top) => run_client_command(top.run(&global)),
+        Command::Cluster(cluster) => run_client_command(cluster.run(&global)),
         Command::Fsck(fsck) => fsck.run(&global),
         Command::Probe(probe) => probe.run(&global),
-        Command::Bench(bench) => talk(bench.run(&global)),
+        Command::Bench(bench) => run_client_command(bench.run(&global)),
         Command::Completions(completions) => completions.run(self::command()),
         Command::Man(man) => man.run(self::command()),
     };
@@ -215,7 +215,7 @@ fn exit_code(outcome: Result<(), Failure>, global: &GlobalOptions) -> ExitCode {
 
 fn parse(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
     let parsed = command().try_get_matches_from(arguments);
-    parsed.map_err(|error| usage_tips::mend(error, &command(), arguments))
+    parsed.map_err(|error| usage_tips::improve_suggestions(error, &command(), arguments))
 }
 
 /// Builds the clap command. Subcommands that never contact a node still accept the connection options, but hide them in their help.
@@ -235,14 +235,14 @@ fn command() -> clap::Command {
         ("completions", &[]),
         ("man", &[]),
     ];
-    let all = help::with_overview(Cli::command()).mut_subcommand("serve", help::in_groups);
+    let all = help::with_overview(Cli::command()).mut_subcommand("serve", help::group_flags);
     shown.into_iter().fold(all, |command, (name, shown)| {
         command.mut_subcommand(name, |subcommand| subcommand.args(hidden(shown)))
     })
 }
 
 /// Runs a command that talks to a node. Returns without waiting for a pending read of standard input.
-fn talk(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+fn run_client_command(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     // Without the box, `block_on` would compile each command three times.

@@ -8,7 +8,7 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::question::MAX_ANSWER_BYTES;
 use crate::client::{Client, ClientError, authority_of};
-use crate::http::command::{COMMAND, PREVIEW};
+use crate::http::command::{COMMAND_HEADER, COMMAND_PREVIEW};
 use crate::objects::names::is_url;
 
 /// The response of `/api/resolve`.
@@ -35,9 +35,11 @@ pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
 #[derive(Debug)]
 pub(super) struct ObjectRemover<'a> {
     client: &'a Client,
-    /// The value of the [`COMMAND`] header. It tells the node whether the path is user input to resolve, or the key of an uploaded object.
+    /// The value of the [`COMMAND_HEADER`] header. It tells the node whether the path is user input to resolve, or the key of an uploaded
+    /// object.
     kind: &'static str,
-    /// Whether the node has confirmed that it supports the [`COMMAND`] header, and so will not forward our `DELETE` requests to an origin.
+    /// Whether the node has confirmed that it supports the [`COMMAND_HEADER`] header, and so will not forward our `DELETE` requests to an
+    /// origin.
     is_safe: bool,
 }
 
@@ -54,7 +56,7 @@ impl<'a> ObjectRemover<'a> {
             self.probe(name, &path).await?;
         }
         let mut headers = HeaderMap::new();
-        headers.insert(COMMAND, HeaderValue::from_static(PREVIEW));
+        headers.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_PREVIEW));
         match self.client.expect_success(Method::OPTIONS, name, &path, headers, None).await {
             Ok(reply) if self.is_safe && reply.status == StatusCode::OK => {
                 Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
@@ -79,7 +81,7 @@ impl<'a> ObjectRemover<'a> {
         if !self.is_safe {
             self.probe(name, &path).await?;
         }
-        headers.insert(COMMAND, HeaderValue::from_static(self.kind));
+        headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.kind));
         match self.client.expect_success(Method::DELETE, name, &path, headers, None).await {
             Ok(reply) => {
                 let answer = reply.text(MAX_ANSWER_BYTES).await;
@@ -97,7 +99,7 @@ impl<'a> ObjectRemover<'a> {
     /// origin.
     async fn probe(&mut self, name: &str, path: &str) -> Result<(), Failure> {
         let mut headers = HeaderMap::new();
-        headers.insert(COMMAND, HeaderValue::from_static(self.kind));
+        headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.kind));
         let reply = self.client.send(Method::OPTIONS, path, headers, None).await?;
         let status = reply.status;
         let why = if reply.cache_status().is_some() {
@@ -106,7 +108,7 @@ impl<'a> ObjectRemover<'a> {
         } else if is_temporary(status) {
             format!("the node answers {status}; try again")
         } else {
-            self.is_safe = reply.headers.contains_key(COMMAND);
+            self.is_safe = reply.headers.contains_key(COMMAND_HEADER);
             return Ok(());
         };
         Err(Failure::Error(format!("{name:?} is not removed: {why}").into()))
@@ -119,7 +121,7 @@ fn is_temporary(status: StatusCode) -> bool {
 }
 
 /// Returns the cache keys that the node's routes map the user input `typed` to, followed by `typed` itself.
-pub(super) async fn keys(
+pub(super) async fn resolve_keys(
     global: &GlobalOptions,
     admin: &Client,
     typed: &str,
@@ -132,7 +134,7 @@ pub(super) async fn keys(
 
 /// Returns `typed` and the cache key prefixes that the node's routes map it to. The list is sorted, and omits any prefix that a shorter
 /// prefix covers.
-pub(super) async fn prefixes(
+pub(super) async fn resolve_prefixes(
     global: &GlobalOptions,
     admin: &Client,
     typed: &str,

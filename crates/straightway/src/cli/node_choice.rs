@@ -10,14 +10,14 @@ use clap::parser::ValueSource;
 use http::{HeaderMap, Method};
 
 use super::global::GlobalOptions;
-use super::local_node::{LocalNode, reachable};
-use super::output::harmless;
+use super::local_node::{LocalNode, connect_address};
+use super::output::escape_controls;
 use crate::client::{Client, address_of};
 use crate::config::settings::NodeSettings;
 use crate::state::addresses::{NodeAddresses, config_id};
 
 /// How long to wait for a listener on this machine to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How much damage a command could do if it were sent to the wrong node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ enum Harm {
 
 impl Harm {
     /// The harm that the command in `matches` can do. `None` if the command talks to no node.
-    fn of(matches: &ArgMatches) -> Option<Self> {
+    fn from_matches(matches: &ArgMatches) -> Option<Self> {
         let (name, arguments) = matches.subcommand()?;
         Some(match name {
             "serve" | "check" | "fsck" | "probe" | "completions" | "man" => return None,
@@ -54,7 +54,7 @@ struct ThisMachine;
 
 impl Machine for ThisMachine {
     fn accepts(&self, listener: SocketAddr) -> bool {
-        TcpStream::connect_timeout(&listener, PATIENCE).is_ok()
+        TcpStream::connect_timeout(&listener, PROBE_TIMEOUT).is_ok()
     }
 
     fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses> {
@@ -65,14 +65,17 @@ impl Machine for ThisMachine {
             serde_json::from_str::<NodeAddresses>(&reply.text(64 * 1024).await).ok()
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        runtime.block_on(async { tokio::time::timeout(PATIENCE, asking).await }).ok().flatten()
+        runtime.block_on(async { tokio::time::timeout(PROBE_TIMEOUT, asking).await }).ok().flatten()
     }
 }
 
 /// Fills in the node addresses that no flag or environment variable specifies. Fails if the command might modify a different node than the
 /// user intends.
-pub(super) fn settle(global: &mut GlobalOptions, matches: &ArgMatches) -> Result<(), String> {
-    let Some(harm) = Harm::of(matches) else { return Ok(()) };
+pub(super) fn resolve_addresses(
+    global: &mut GlobalOptions,
+    matches: &ArgMatches,
+) -> Result<(), String> {
+    let Some(harm) = Harm::from_matches(matches) else { return Ok(()) };
     let has_url = matches.value_source("url") != Some(ValueSource::DefaultValue);
     global.local = LocalNode::find();
     choose(global, has_url, harm, &ThisMachine)
@@ -91,16 +94,16 @@ fn choose(
         global.local = Some(Err(format!("{file} is not used, because it has other addresses")));
         return Ok(());
     }
-    let Some(data) = address_of(&global.url).map(reachable) else { return Ok(()) };
+    let Some(data) = address_of(&global.url).map(connect_address) else { return Ok(()) };
     if has_url {
         if global.admin_url.is_none() && knows_admin_of(&node, data, machine) {
             global.admin_url = node.admin_url();
         }
         return Ok(());
     }
-    let given_admin = global.admin_url.as_deref().and_then(address_of).map(reachable);
+    let given_admin = global.admin_url.as_deref().and_then(address_of).map(connect_address);
     let admin = given_admin.unwrap_or_else(|| NodeSettings::default().admin);
-    let has_defaults = node.url().as_ref() == Some(&global.url) && node.admin() == admin;
+    let has_defaults = node.url().as_ref() == Some(&global.url) && node.admin_address() == admin;
     if has_defaults
         || locate(&mut node, admin, machine)
         || !(machine.accepts(admin) || machine.accepts(data))
@@ -122,7 +125,7 @@ fn choose(
         ));
     }
     if !global.quiet && !global.json {
-        eprintln!("warning: {}, so this command goes to {data}", harmless(&why));
+        eprintln!("warning: {}, so this command goes to {data}", escape_controls(&why));
     }
     global.local = Some(Err(why));
     Ok(())
@@ -132,21 +135,22 @@ fn choose(
 /// updates `node` with its actual addresses.
 fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine) -> bool {
     let id = config_id(&node.file);
-    let mut admins = vec![node.admin(), usual_admin];
+    let mut admins = vec![node.admin_address(), usual_admin];
     admins.dedup();
     for admin in admins {
         let Some(running) = machine.ask(admin) else { continue };
         if id.is_some() && running.config_id == id {
-            node.move_to(&running, admin);
+            node.adopt_addresses(&running, admin);
             return true;
         }
         // All files without `admin` lead here, so this may be any node.
-        if node.admin() == usual_admin && !node.is_among(&running) {
+        if node.admin_address() == usual_admin && !node.matches_addresses(&running) {
             return false;
         }
     }
     // The node is in a container or of an earlier release, or the file is a copy.
-    machine.accepts(node.admin()) && node.data().is_some_and(|data| machine.accepts(data))
+    machine.accepts(node.admin_address())
+        && node.data_address().is_some_and(|data| machine.accepts(data))
 }
 
 /// Whether the admin address in the configuration file should be used for the node that listens on `data`. Probes that address, because the
@@ -156,9 +160,9 @@ fn knows_admin_of(node: &LocalNode, data: SocketAddr, machine: &impl Machine) ->
     if !node.has_admin && data.ip() == std::net::Ipv4Addr::LOCALHOST {
         return false;
     }
-    match machine.ask(node.admin()) {
-        Some(running) => node.is_among(&running),
-        None => machine.accepts(node.admin()) || !machine.accepts(data),
+    match machine.ask(node.admin_address()) {
+        Some(running) => node.matches_addresses(&running),
+        None => machine.accepts(node.admin_address()) || !machine.accepts(data),
     }
 }
 
@@ -204,8 +208,13 @@ mod tests {
         let mut global = GlobalOptions::from_arg_matches(&matches).unwrap();
         global.local = Some(LocalNode::read(&file, false, |_| None, |_| true));
         let machine = Simulated { nodes, id: config_id(&file) };
-        if choose(&mut global, line.contains("--url"), Harm::of(&matches).unwrap(), &machine)
-            .is_err()
+        if choose(
+            &mut global,
+            line.contains("--url"),
+            Harm::from_matches(&matches).unwrap(),
+            &machine,
+        )
+        .is_err()
         {
             return "refused".to_owned();
         }

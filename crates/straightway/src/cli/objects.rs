@@ -12,21 +12,21 @@ use serde_json::{Value, json};
 use straightway_artifacts::commands::KeptNames;
 
 use super::argument_tips;
-use super::artifacts::{self, has_kind, name_in, nothing_matches};
+use super::artifacts::{self, has_kind, parse_name_unless_key, report_no_match};
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::missing::MissingMembers;
 use super::names::{self, ObjectRemover, fetch_json};
-use super::output::{TransferBar, harmless, print_json, print_line, print_table};
+use super::output::{TransferBar, escape_controls, print_json, print_line, print_table};
 use super::question;
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 use crate::client::{Client, download_to_file, download_to_writer};
 use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
-use crate::http::command::NAME;
+use crate::http::command::COMMAND_NAME;
 use crate::objects::names::is_url;
-use crate::shown::{counted, redacted_key};
+use crate::shown::{count_with_noun, redacted_key};
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
@@ -37,14 +37,15 @@ pub(super) struct GetArgs {
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
 impl GetArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         names::refuse_redacted(&self.key)?;
-        let client = listeners::data_to_read(global, self.token_file.as_ref())?.for_name(&self.key);
+        let client =
+            listeners::data_read_client(global, self.token_file.as_ref())?.for_name(&self.key);
         let bar = TransferBar::new(&self.key, global.quiet);
         let fetched = match &self.output {
             Some(path) => download_to_file(&client, &self.key, path, &bar).await,
@@ -82,7 +83,7 @@ pub(super) struct LsArgs {
     #[arg(default_value = "")]
     prefix: String,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -97,14 +98,14 @@ struct Page {
 
 impl LsArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
-        if let Some(filter) = name_in(&client, &self.prefix, true).await? {
+        let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
+        if let Some(filter) = parse_name_unless_key(&client, &self.prefix, true).await? {
             return artifacts::list(global, &client, &filter.name).await;
         }
         let mut objects = Vec::new();
         let mut missing = MissingMembers::default();
-        for prefix in names::prefixes(global, &client, &self.prefix).await? {
-            objects.extend(list_noting(&client, &prefix, &mut missing).await?);
+        for prefix in names::resolve_prefixes(global, &client, &self.prefix).await? {
+            objects.extend(list_tracking_missing(&client, &prefix, &mut missing).await?);
         }
         if self.prefix.is_empty()
             && !global.json
@@ -117,7 +118,7 @@ impl LsArgs {
         }
         missing.warn("listed");
         if objects.is_empty() {
-            nothing_matches(global, &self.prefix, None)?;
+            report_no_match(global, &self.prefix, None)?;
         }
         if global.json {
             print_json(&objects)?;
@@ -127,7 +128,7 @@ impl LsArgs {
             use std::io::Write;
             let mut out = super::output::stdout();
             for object in &objects {
-                writeln!(out, "{}", harmless(&shown_key(object)))?;
+                writeln!(out, "{}", escape_controls(&display_key(object)))?;
             }
         }
         Ok(())
@@ -140,7 +141,7 @@ fn is_response(object: &Value) -> bool {
 
 fn print_objects(objects: &[Value]) -> std::io::Result<()> {
     let now_ms = now_ms();
-    let rows: Vec<Vec<String>> = objects.iter().map(|object| row(object, now_ms)).collect();
+    let rows: Vec<Vec<String>> = objects.iter().map(|object| format_row(object, now_ms)).collect();
     print_table(&["KEY", "SIZE", "TYPE", "AGE", "EXPIRES"], &rows)
 }
 
@@ -152,17 +153,17 @@ fn print_below_artifacts(objects: Vec<Value>) -> std::io::Result<()> {
         print_line("")?;
         print_objects(&uploads)?;
     }
-    let count = counted(responses.len(), "stored response");
+    let count = count_with_noun(responses.len(), "stored response");
     print_line(&format!("\n{count}; 'ls /PATH' or 'ls | less' lists their keys"))
 }
 
 /// All objects whose keys begin with `prefix`, in the order of their keys.
 pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Failure> {
-    list_noting(client, prefix, &mut MissingMembers::default()).await
+    list_tracking_missing(client, prefix, &mut MissingMembers::default()).await
 }
 
 /// Lists the objects whose keys start with `prefix`, sorted by key. Adds the cluster members that did not respond to `missing`.
-async fn list_noting(
+async fn list_tracking_missing(
     client: &Client,
     prefix: &str,
     missing: &mut MissingMembers,
@@ -188,12 +189,12 @@ async fn list_noting(
 
 /// Returns an object's key for display, with secrets in a URL redacted. Keys of uploaded objects are not redacted, because scripts pass
 /// them to other commands.
-fn shown_key(object: &Value) -> Cow<'_, str> {
+fn display_key(object: &Value) -> Cow<'_, str> {
     let key = object["key"].as_str().unwrap_or_default();
     if is_url(key) { Cow::Owned(redacted_key(key)) } else { Cow::Borrowed(key) }
 }
 
-fn row(object: &Value, now_ms: u64) -> Vec<String> {
+fn format_row(object: &Value, now_ms: u64) -> Vec<String> {
     let text = |name: &str| object[name].as_str().unwrap_or("-").to_owned();
     let number = |name: &str| object[name].as_u64();
     let stored = number("stored_ms").unwrap_or(now_ms);
@@ -204,7 +205,7 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
     let size = human_bytes(len);
     let part = number("stored_bytes").filter(|stored| *stored < len);
     vec![
-        shown_key(object).into_owned(),
+        display_key(object).into_owned(),
         part.map_or(size.clone(), |stored| format!("{} of {size}", human_bytes(stored))),
         text("content_type"),
         until(stored, now_ms),
@@ -222,15 +223,15 @@ pub(super) struct RmArgs {
     #[arg(long, short)]
     yes: bool,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
 impl RmArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::data(global, self.token_file.as_ref())?;
+        let client = listeners::data_client(global, self.token_file.as_ref())?;
         self.keys.iter().map(String::as_str).try_for_each(names::refuse_redacted)?;
-        let mut remover = ObjectRemover::new(&client, NAME);
+        let mut remover = ObjectRemover::new(&client, COMMAND_NAME);
         if !self.yes && question::can_ask(global) {
             let mut preview = async || {
                 let mut kept = KeptNames::default();
@@ -241,20 +242,20 @@ impl RmArgs {
                 Ok::<_, Failure>(kept)
             };
             let kept = preview().await?;
-            Box::pin(question::confirm_taking(kept, preview)).await?;
+            Box::pin(question::confirm_deletion(kept, preview)).await?;
         }
         let mut missing = false;
         for key in &self.keys {
             if has_kind(key)
-                && let admin = listeners::admin(global, self.token_file.as_ref()).await?
-                && let Some(filter) = name_in(&admin, key, false).await?
+                && let admin = listeners::admin_client(global, self.token_file.as_ref()).await?
+                && let Some(filter) = parse_name_unless_key(&admin, key, false).await?
             {
-                missing |= !artifacts::remove_and_say(global, &admin, &filter.name).await?;
+                missing |= !artifacts::remove_and_report(global, &admin, &filter.name).await?;
                 continue;
             }
             let Some(kept) = remover.remove(key, HeaderMap::new()).await? else {
                 missing = true;
-                eprintln!("error: {}: no such object", harmless(key));
+                eprintln!("error: {}: no such object", escape_controls(key));
                 argument_tips::print(global, argument_tips::for_name(key));
                 continue;
             };
@@ -264,8 +265,8 @@ impl RmArgs {
                 answer["removed"] = true.into();
                 print_json(&answer)?;
             } else if !global.quiet {
-                question::report_taken(&kept);
-                print_line(&format!("{}: removed", harmless(key)))?;
+                question::report_deleted(&kept);
+                print_line(&format!("{}: removed", escape_controls(key)))?;
             }
         }
         if missing { Err(Failure::Printed) } else { Ok(()) }

@@ -8,8 +8,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use crate::client::Progress;
-pub(super) use crate::shown::harmless;
-use crate::shown::{counted, harmless_json};
+pub(super) use crate::shown::escape_controls;
+use crate::shown::{count_with_noun, escape_json_controls};
 
 static IS_MUTED: AtomicBool = AtomicBool::new(false);
 
@@ -36,18 +36,18 @@ pub(super) fn print_error(error: &(dyn Error + 'static), json: bool) {
         cause = error.source();
     }
     if json {
-        eprintln!("{}", harmless_json(&serde_json::json!({ "error": chain }).to_string()));
+        eprintln!("{}", escape_json_controls(&serde_json::json!({ "error": chain }).to_string()));
         return;
     }
     for (depth, line) in chain.iter().enumerate() {
-        let line = harmless(line);
+        let line = escape_controls(line);
         eprintln!("{}{line}", if depth == 0 { "error: " } else { "  because: " });
     }
 }
 
 /// Prints a value as JSON on one line.
 pub(super) fn print_json(value: &impl Serialize) -> io::Result<()> {
-    print_line(&harmless_json(&serde_json::to_string(value)?))
+    print_line(&escape_json_controls(&serde_json::to_string(value)?))
 }
 
 /// Prints a line; unlike `println!`, a closed pipe is an error and not a panic.
@@ -58,7 +58,7 @@ pub(super) fn print_line(line: &str) -> io::Result<()> {
 /// Prints rows under headings, in columns as wide as they need to be.
 pub(super) fn print_table(headings: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     let rows: Vec<Vec<String>> =
-        rows.iter().map(|row| row.iter().map(|cell| harmless(cell)).collect()).collect();
+        rows.iter().map(|row| row.iter().map(|cell| escape_controls(cell)).collect()).collect();
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
         cells.chain([headings[column].len()]).max().unwrap_or(0)
@@ -83,14 +83,14 @@ impl TransferBar {
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
         bar.set_style(Self::style("{msg} {bytes} {binary_bytes_per_sec} {elapsed}"));
-        bar.set_message(harmless(what));
+        bar.set_message(escape_controls(what));
         bar.enable_steady_tick(Duration::from_millis(200));
         Self(bar)
     }
 
     /// Creates one progress bar for `files` files with a total size of `bytes`.
-    pub(super) fn of_many(files: usize, bytes: u64, quiet: bool) -> Self {
-        let bar = Self::new(&counted(files, "file"), quiet);
+    pub(super) fn for_files(files: usize, bytes: u64, quiet: bool) -> Self {
+        let bar = Self::new(&count_with_noun(files, "file"), quiet);
         bar.total(bytes);
         bar
     }
@@ -101,7 +101,7 @@ impl TransferBar {
     }
 
     /// Hides the bar while `print` runs.
-    pub(super) fn beside<T>(&self, print: impl FnOnce() -> T) -> T {
+    pub(super) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
         self.0.suspend(print)
     }
 

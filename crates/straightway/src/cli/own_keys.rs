@@ -5,7 +5,9 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use super::failure::Failure;
 use crate::client::{Client, ClientError};
-use crate::http::command::{COMMAND, OWN, PUT_GOES, ROUTED, TO_ORIGIN};
+use crate::http::command::{
+    COMMAND_HEADER, COMMAND_UPLOADED, PUT_DESTINATION_HEADER, ROUTED_KEY_MESSAGE, TO_ORIGIN,
+};
 
 /// Checks that keys refer to objects stored directly on the node, and not to paths that a route forwards to an origin.
 #[derive(Debug)]
@@ -27,16 +29,18 @@ impl<'a> OwnKeys<'a> {
         }
         let path = Client::key_path(key);
         let mut headers = HeaderMap::new();
-        headers.insert(COMMAND, HeaderValue::from_static(OWN));
+        headers.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_UPLOADED));
         let mut reply = self.client.send(Method::OPTIONS, &path, headers, None).await?;
-        if reply.headers.contains_key(COMMAND) && !reply.headers.contains_key(PUT_GOES) {
+        if reply.headers.contains_key(COMMAND_HEADER)
+            && !reply.headers.contains_key(PUT_DESTINATION_HEADER)
+        {
             // An older node shows a route only by passing a request on.
             reply = self.client.send(Method::OPTIONS, &path, HeaderMap::new(), None).await?;
         }
         let status = reply.status;
-        let put_goes = reply.header(PUT_GOES);
+        let put_goes = reply.header(PUT_DESTINATION_HEADER);
         if reply.cache_status().is_some() || put_goes == Some(TO_ORIGIN) {
-            return Err(routed(key));
+            return Err(routed_key_error(key));
         }
         if status == StatusCode::TOO_MANY_REQUESTS
             || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
@@ -55,6 +59,6 @@ impl<'a> OwnKeys<'a> {
 }
 
 /// Builds the error for a key that matches a route to an origin.
-pub(super) fn routed(key: &str) -> Failure {
-    Failure::Error(format!("{key:?} is not stored: {ROUTED}").into())
+pub(super) fn routed_key_error(key: &str) -> Failure {
+    Failure::Error(format!("{key:?} is not stored: {ROUTED_KEY_MESSAGE}").into())
 }

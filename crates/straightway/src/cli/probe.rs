@@ -30,11 +30,11 @@ pub(super) struct ProbeArgs {
     #[arg(long, default_value = "1000", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     rate: u64,
     /// Sizes to measure, in bytes of UDP payload (52 to 65507)
-    #[arg(long, value_delimiter = ',', default_values_t = Options::default().sizes, value_parser = size, value_name = "BYTES,...")]
+    #[arg(long, value_delimiter = ',', default_values_t = Options::default().sizes, value_parser = parse_size, value_name = "BYTES,...")]
     sizes: Vec<usize>,
 }
 
-fn size(text: &str) -> Result<usize, String> {
+fn parse_size(text: &str) -> Result<usize, String> {
     let size: usize = text.parse().map_err(|_| "give a number of bytes".to_owned())?;
     if (crate::probe::MIN_PROBE..=65_507).contains(&size) {
         Ok(size)
@@ -46,7 +46,7 @@ fn size(text: &str) -> Result<usize, String> {
 impl ProbeArgs {
     pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
         if let Some(address) = self.listen {
-            return Self::answer(address, global);
+            return Self::run_listener(address, global);
         }
         let target = self.target.as_deref().unwrap_or_default();
         let unknown = |source| ProbeError::Resolve { target: target.to_owned(), source };
@@ -73,12 +73,12 @@ impl ProbeArgs {
         if global.json {
             print_json(&as_json(&report))?;
         } else {
-            tell(address, &report)?;
+            print_report(address, &report)?;
         }
         Ok(())
     }
 
-    fn answer(address: SocketAddr, global: &GlobalOptions) -> Result<(), Failure> {
+    fn run_listener(address: SocketAddr, global: &GlobalOptions) -> Result<(), Failure> {
         let ready = |address| {
             // Probes are answered even if this line cannot be printed.
             let _read = if global.json {
@@ -139,7 +139,7 @@ fn as_json(report: &Report) -> serde_json::Value {
     })
 }
 
-fn tell(target: SocketAddr, report: &Report) -> io::Result<()> {
+fn print_report(target: SocketAddr, report: &Report) -> io::Result<()> {
     let mtu = report.path_mtu.map_or("unknown".to_owned(), |mtu| format!("{mtu} bytes"));
     print_line(&format!("{target}: path MTU {mtu}\n"))?;
     let rows: Vec<Vec<String>> = report

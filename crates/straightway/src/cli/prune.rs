@@ -8,16 +8,16 @@ use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt as _, Full};
 use straightway_artifacts::commands::{PruneReason, PruneReport, PruneRequest, PruneRow};
 
-use super::artifacts::{date, time_ago};
+use super::artifacts::{format_date, time_ago};
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::missing::MissingMembers;
 use super::output::{print_json, print_line, print_table};
-use super::typed_path::typed_path;
-use super::verify::name_or_beginning;
+use super::typed_path::path_parser;
+use super::verify::parse_name_or_prefix;
 use crate::config::units::{clean, duration, human_bytes, human_duration};
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 
 const ENDPOINT: &str = "/api/prune";
 
@@ -26,13 +26,13 @@ const ENDPOINT: &str = "/api/prune";
 #[command(group = ArgGroup::new("rule").required(true).multiple(true))]
 pub(super) struct PruneArgs {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE, or their beginnings, such as pypi: [default: all]
-    #[arg(value_name = "NAME", value_parser = name_or_beginning)]
+    #[arg(value_name = "NAME", value_parser = parse_name_or_prefix)]
     names: Vec<String>,
     /// Spare the newest N versions of each name
     #[arg(long, group = "rule", value_name = "N")]
     keep_last: Option<usize>,
     /// Spare the versions that have arrived or were pulled within this time, such as 90d
-    #[arg(long, visible_alias = "older-than", group = "rule", value_name = "DURATION", value_parser = age)]
+    #[arg(long, visible_alias = "older-than", group = "rule", value_name = "DURATION", value_parser = parse_age)]
     unused_for: Option<Duration>,
     /// Remove the versions in the plan, kept ones too
     #[arg(long, short)]
@@ -41,14 +41,14 @@ pub(super) struct PruneArgs {
     #[arg(long)]
     dry_run: bool,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
 impl PruneArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let report = self.request(global).await?;
-        MissingMembers::of(report.missing_members.clone()).warn("looked at");
+        MissingMembers::new(report.missing_members.clone()).warn("looked at");
         let has = |reason| report.versions.iter().any(|version| version.reason == reason);
         if global.json {
             print_json(&report)?;
@@ -75,7 +75,7 @@ impl PruneArgs {
     }
 
     async fn request(&self, global: &GlobalOptions) -> Result<PruneReport, Failure> {
-        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&PruneRequest {
             names: self.names.clone(),
             keep_last: self.keep_last,
@@ -100,7 +100,7 @@ impl PruneArgs {
                 version.name.clone(),
                 human_bytes(version.bytes),
                 if version.kept { "yes" } else { "no" }.to_owned(),
-                date(version.arrived_ms),
+                format_date(version.arrived_ms),
                 version.last_pulled_ms.map_or("-".to_owned(), time_ago),
                 self.reason(version),
             ]
@@ -110,7 +110,7 @@ impl PruneArgs {
             print_table(&headings, &report.versions.iter().map(cells).collect::<Vec<_>>())?;
         }
         let count = report.versions.iter().filter(|version| version.remove).count();
-        let versions = counted(count, "version");
+        let versions = count_with_noun(count, "version");
         let size = human_bytes(report.freed_bytes);
         let how = if self.dry_run { "use --yes without --dry-run" } else { "add --yes" };
         print_line(&match count {
@@ -150,7 +150,7 @@ impl PruneArgs {
 
 /// Parses a duration, but rejects ambiguous values such as `30` and `6m`. The user may mean days and months, and reading them as seconds
 /// and minutes would prune nearly everything.
-fn age(typed: &str) -> Result<Duration, String> {
+fn parse_age(typed: &str) -> Result<Duration, String> {
     let time = duration(typed)?;
     let unit = clean(typed).trim_start_matches(|char: char| !char.is_alphabetic());
     if matches!(unit, "" | "m") && !time.is_zero() {

@@ -10,16 +10,16 @@ use serde_json::{Value, json};
 use straightway_artifacts::commands::KeptNames;
 use straightway_mirrors::ArtifactName;
 
-use super::artifacts::{self, name_in, nothing_matches};
+use super::artifacts::{self, parse_name_unless_key, report_no_match};
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::missing::MissingMembers;
 use super::output::{print_json, print_line};
 use super::question::{self, MAX_ANSWER_BYTES};
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 use super::{listeners, names};
 use crate::client::{Client, ClientError};
-use crate::http::purge::OWN_OBJECTS_STAY;
+use crate::http::purge::SOFT_PURGE_NOTE;
 
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
@@ -33,7 +33,7 @@ pub(super) struct PurgeArgs {
     #[arg(long, short)]
     yes: bool,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -59,27 +59,27 @@ struct What {
 
 impl PurgeArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let What { name, key, prefix, tag, all: _ } = self.what;
         let key = key.or(name);
         let typed = key.clone().or(prefix.clone()).unwrap_or_default();
-        let filter = name_in(&client, &typed, prefix.is_some()).await?;
+        let filter = parse_name_unless_key(&client, &typed, prefix.is_some()).await?;
         let name = filter.as_ref().map(|filter| &filter.name);
         let wanted: Vec<Value> = match (key, prefix, tag) {
             _ if name.is_some() => Vec::new(),
             (Some(key), ..) => {
-                let keys = names::keys(global, &client, &key).await?;
+                let keys = names::resolve_keys(global, &client, &key).await?;
                 keys.iter().map(|key| json!({ "key": key })).collect()
             }
             (_, Some(prefix), _) => {
-                let prefixes = names::prefixes(global, &client, &prefix).await?;
+                let prefixes = names::resolve_prefixes(global, &client, &prefix).await?;
                 prefixes.iter().map(|prefix| json!({ "prefix": prefix })).collect()
             }
             (.., Some(tag)) => vec![json!({ "tag": tag })],
             _ => vec![json!({ "all": true })],
         };
         if !self.soft && !self.yes && question::can_ask(global) {
-            Box::pin(ask(&client, name, &wanted)).await?;
+            Box::pin(confirm_purge(&client, name, &wanted)).await?;
         }
         let mut purged = 0;
         let mut kept = KeptNames::default();
@@ -115,16 +115,16 @@ impl PurgeArgs {
             }
             if self.soft {
                 answer["soft"] = true.into();
-                answer["note"] = OWN_OBJECTS_STAY.into();
+                answer["note"] = SOFT_PURGE_NOTE.into();
             }
             print_json(&answer)?;
         } else if !global.quiet {
-            question::report_taken(&kept);
+            question::report_deleted(&kept);
             missing.warn("counted, although the purge holds there too");
             let more = if is_complete { "" } else { " or more" };
             let plural = if purged == 1 && is_complete { "" } else { "s" };
             print_line(&if self.soft && has_own_objects {
-                format!("{purged}{more} response{plural} marked stale; {OWN_OBJECTS_STAY}")
+                format!("{purged}{more} response{plural} marked stale; {SOFT_PURGE_NOTE}")
             } else if self.soft {
                 format!("{purged}{more} response{plural} marked stale")
             } else {
@@ -132,7 +132,7 @@ impl PurgeArgs {
             })?;
         }
         if purged == 0 && is_complete {
-            nothing_matches(global, &typed, name)?;
+            report_no_match(global, &typed, name)?;
         }
         Ok(())
     }
@@ -158,7 +158,7 @@ async fn preview(
 }
 
 /// Asks the user to confirm the purge, unless a dry run shows that it deletes no kept artifact.
-async fn ask(
+async fn confirm_purge(
     client: &Client,
     name: Option<&ArtifactName>,
     wanted: &[Value],
@@ -172,7 +172,7 @@ async fn ask(
             "This older node cannot tell whether that removes kept artifacts. Continue?",
         );
     }
-    question::confirm_taking(kept?, async || preview(client, name, wanted).await).await
+    question::confirm_deletion(kept?, async || preview(client, name, wanted).await).await
 }
 
 /// Sends one purge to the admin listener, and returns the response.

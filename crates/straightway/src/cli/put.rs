@@ -10,10 +10,10 @@ use super::failure::Failure;
 use super::files::{LocalFiles, folder_prefix};
 use super::global::GlobalOptions;
 use super::listeners;
-use super::many::{FileProgress, each, tell_skipped};
-use super::output::{TransferBar, harmless, print_json, print_line};
+use super::many::{FileProgress, for_each_file, print_skipped};
+use super::output::{TransferBar, escape_controls, print_json, print_line};
 use super::own_keys::OwnKeys;
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 use crate::client::{Client, Fetched, PutOptions, put_file, put_stdin};
 use crate::config::options::ConfigError;
 use crate::config::units::{duration, human_bytes};
@@ -44,7 +44,7 @@ pub(super) struct PutArgs {
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -79,7 +79,7 @@ impl MetadataOptions {
 
 impl PutArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::data(global, self.token_file.as_ref())?.for_own_keys();
+        let client = listeners::data_client(global, self.token_file.as_ref())?.for_uploads();
         if self.to.is_some() || self.recursive {
             return self.store_all(&client, global).await;
         }
@@ -90,7 +90,7 @@ impl PutArgs {
             }
             [file, key] => {
                 let Some(text) = key.to_str() else {
-                    return Err(wrong("KEY", "is not UTF-8; write it in that encoding"));
+                    return Err(value_error("KEY", "is not UTF-8; write it in that encoding"));
                 };
                 // `put *` in a folder of two files.
                 if !global.quiet && key != file && key.is_file() {
@@ -106,7 +106,7 @@ impl PutArgs {
                     "{} were given, but put takes one file and its key; to store all of them, give --to PREFIX/",
                     files.len()
                 );
-                Err(wrong("FILE", &what))
+                Err(value_error("FILE", &what))
             }
         }
     }
@@ -120,7 +120,7 @@ impl PutArgs {
     ) -> Result<(), Failure> {
         if file.is_dir() {
             let what = format!("{} is a folder; give -r to store its files", file.display());
-            return Err(wrong("FILE", &what));
+            return Err(value_error("FILE", &what));
         }
         OwnKeys::new(client).check(&key).await?;
         let options = self.described.options(&key, self.content_type.as_ref());
@@ -131,7 +131,7 @@ impl PutArgs {
             put_file(client, file, &key, &options, bar.clone()).await
         };
         bar.finish();
-        tell_stored(&key, &stored?, global)
+        print_stored(&key, &stored?, global)
     }
 
     async fn store_all(&self, client: &Client, global: &GlobalOptions) -> Result<(), Failure> {
@@ -139,22 +139,25 @@ impl PutArgs {
         let mut files = LocalFiles::default();
         for file in &self.files {
             if file.as_os_str() == "-" {
-                return Err(wrong("FILE", "standard input has no name; store it with put - KEY"));
+                return Err(value_error(
+                    "FILE",
+                    "standard input has no name; store it with put - KEY",
+                ));
             }
             files.add(file, &prefix, self.recursive);
         }
         files.refuse_duplicates();
         let LocalFiles { found, skipped } = files;
-        let is_complete = tell_skipped(&skipped, global.quiet);
+        let is_complete = print_skipped(&skipped, global.quiet);
         let bytes = found.iter().map(|file| file.len).sum();
-        let bar = Arc::new(TransferBar::of_many(found.len(), bytes, global.quiet));
+        let bar = Arc::new(TransferBar::for_files(found.len(), bytes, global.quiet));
         let own_keys = OwnKeys::new(client);
-        let stored = each(found, self.jobs.into(), &bar, global.json, async |file| {
+        let stored = for_each_file(found, self.jobs.into(), &bar, global.json, async |file| {
             own_keys.check(&file.key).await?;
             let options = self.described.options(&file.key, self.content_type.as_ref());
-            let share = FileProgress::of(&bar);
+            let share = FileProgress::new(&bar);
             let stored = put_file(client, &file.path, &file.key, &options, share).await?;
-            bar.beside(|| tell_stored(&file.key, &stored, global))
+            bar.suspend(|| print_stored(&file.key, &stored, global))
         })
         .await;
         bar.finish();
@@ -165,17 +168,17 @@ impl PutArgs {
 /// Returns the file's name, which is the default key if there is no `KEY` argument.
 fn key_of(file: &Path) -> Result<String, Failure> {
     if file.as_os_str() == "-" {
-        return Err(wrong("KEY", "standard input has no name; give a KEY"));
+        return Err(value_error("KEY", "standard input has no name; give a KEY"));
     }
     Ok(file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default())
 }
 
-fn wrong(key: &'static str, message: &str) -> Failure {
+fn value_error(key: &'static str, message: &str) -> Failure {
     ConfigError::Value { key, message: message.to_owned() }.into()
 }
 
 /// Prints that an object is stored.
-pub(super) fn tell_stored(
+pub(super) fn print_stored(
     key: &str,
     stored: &Fetched,
     global: &GlobalOptions,
@@ -184,7 +187,7 @@ pub(super) fn tell_stored(
         print_json(&json!({ "key": key, "bytes": stored.bytes, "sha256": stored.sha256 }))?;
     } else if !global.quiet {
         let bytes = human_bytes(stored.bytes);
-        print_line(&format!("{}: {bytes} stored, sha256 {}", harmless(key), stored.sha256))?;
+        print_line(&format!("{}: {bytes} stored, sha256 {}", escape_controls(key), stored.sha256))?;
     }
     Ok(())
 }

@@ -8,8 +8,8 @@ use straightway_artifacts::commands::KeptNames;
 
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::output::harmless;
-use crate::shown::{counted, redacted_key};
+use super::output::escape_controls;
+use crate::shown::{count_with_noun, redacted_key};
 
 /// Maximum number of bytes read from a node's response to a purge, an object removal or a dry run.
 pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
@@ -42,7 +42,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
 
 /// Asks the user to confirm deleting the kept artifacts in `kept`, and fails if the user declines. More artifacts may become kept while the
 /// prompt waits, so `preview` fetches the list again after each confirmation.
-pub(super) async fn confirm_taking(
+pub(super) async fn confirm_deletion(
     mut kept: KeptNames,
     mut preview: impl AsyncFnMut() -> Result<KeptNames, Failure>,
 ) -> Result<(), Failure> {
@@ -51,7 +51,7 @@ pub(super) async fn confirm_taking(
         if !agreed.is_empty() {
             eprintln!("The kept artifacts have changed in the meantime.");
         }
-        list("This would remove", &kept);
+        print_kept("This would remove", &kept);
         confirm("Continue?")?;
         agreed = kept;
         kept = preview().await?;
@@ -60,18 +60,18 @@ pub(super) async fn confirm_taking(
 }
 
 /// Prints the kept artifacts that the command deleted, if any.
-pub(super) fn report_taken(kept: &KeptNames) {
+pub(super) fn report_deleted(kept: &KeptNames) {
     if !kept.is_empty() {
-        list("warning: this has removed", kept);
+        print_kept("warning: this has removed", kept);
     }
 }
 
-fn list(beginning: &str, kept: &KeptNames) {
-    eprintln!("{beginning} {}, wholly or in part:", counted(kept.total, "kept artifact"));
+fn print_kept(beginning: &str, kept: &KeptNames) {
+    eprintln!("{beginning} {}, wholly or in part:", count_with_noun(kept.total, "kept artifact"));
     for name in &kept.names {
         // Only the name of a kept path can have a signature.
         let name = if name.contains('?') { redacted_key(name) } else { name.clone() };
-        eprintln!("  {}", harmless(&name));
+        eprintln!("  {}", escape_controls(&name));
     }
     if kept.unnamed() > 0 {
         eprintln!("  and {} more", kept.unnamed());

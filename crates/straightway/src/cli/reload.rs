@@ -7,8 +7,8 @@ use http::{HeaderMap, Method, StatusCode};
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
-use super::output::{harmless, print_json, print_line};
-use super::typed_path::typed_path;
+use super::output::{escape_controls, print_json, print_line};
+use super::typed_path::path_parser;
 use crate::client::ClientError;
 use crate::state::reload::ReloadReport;
 
@@ -18,20 +18,20 @@ const ENDPOINT: &str = "/api/config";
 #[derive(Debug, Args)]
 pub(super) struct ReloadArgs {
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
 impl ReloadArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let sent = client.expect_success(Method::POST, ENDPOINT, ENDPOINT, HeaderMap::new(), None);
         let reply = match sent.await {
             Err(ClientError::Refused { status: StatusCode::CONFLICT, detail, .. })
                 if !global.json =>
             {
                 // Each fault has a line of its own.
-                let lines: Vec<String> = detail.lines().map(harmless).collect();
+                let lines: Vec<String> = detail.lines().map(escape_controls).collect();
                 eprintln!("error: {}", lines.join("\n"));
                 return Err(Failure::Printed);
             }
@@ -43,19 +43,22 @@ impl ReloadArgs {
         } else if !global.quiet {
             let ReloadReport { changed, needs_restart, tokens, files, warnings } = reloaded;
             for warning in &warnings {
-                eprintln!("{}", harmless(warning));
+                eprintln!("{}", escape_controls(warning));
             }
             let changed =
                 if changed.is_empty() { "nothing".to_owned() } else { changed.join(", ") };
-            print_line(&harmless(&format!("changed: {changed}")))?;
+            print_line(&escape_controls(&format!("changed: {changed}")))?;
             for change in &tokens {
-                print_line(&harmless(&change.to_string()))?;
+                print_line(&escape_controls(&change.to_string()))?;
             }
             if !files.is_empty() {
-                print_line(&harmless(&format!("new content: {}", files.join(", "))))?;
+                print_line(&escape_controls(&format!("new content: {}", files.join(", "))))?;
             }
             if !needs_restart.is_empty() {
-                print_line(&harmless(&format!("needs a restart: {}", needs_restart.join(", "))))?;
+                print_line(&escape_controls(&format!(
+                    "needs a restart: {}",
+                    needs_restart.join(", ")
+                )))?;
             }
         }
         Ok(())

@@ -13,9 +13,9 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::log_escapes::{EscapedFields, EscapedJson};
 use super::mirrors;
-use super::output::{harmless, print_line};
+use super::output::{escape_controls, print_line};
 use super::several::TypedOptions;
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 use crate::auth::Tokens;
 use crate::config::file;
 use crate::config::groups::Settings;
@@ -27,10 +27,10 @@ use crate::config::sources::ConfigSources;
 use crate::config::units::human_bytes;
 use crate::node::{self, Ready};
 use crate::server::inherited::InheritedSockets;
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 
 /// Client flags that `serve` parses but does not use, each with a hint about what the user probably meant.
-const OF_CLIENTS: [(&str, &str); 4] = [
+const CLIENT_FLAG_HINTS: [(&str, &str); 4] = [
     ("url", "use --listen for the node's address, or --origin for a server to fetch from"),
     ("admin_url", "use --admin"),
     ("json", "use --log-format json"),
@@ -41,7 +41,7 @@ const OF_CLIENTS: [(&str, &str); 4] = [
 #[derive(Debug, Args)]
 pub(super) struct ServeArgs {
     /// Configuration file [default: ./straightway.toml if it exists]
-    #[arg(long, env = "STRAIGHTWAY_CONFIG", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_CONFIG", value_name = "FILE", value_parser = path_parser())]
     config: Option<PathBuf>,
     /// Print all settings with their values as a configuration file, and exit
     #[arg(long)]
@@ -70,7 +70,7 @@ impl ServeArgs {
         let sources = ConfigSources { file: self.config, options: self.options.0, more: self.more };
         let loaded = sources.read()?;
         if self.print_config {
-            let text = listing::of(&loaded.options, &loaded.more_options).map_err(|error| {
+            let text = listing::render(&loaded.options, &loaded.more_options).map_err(|error| {
                 ConfigError::Value { key: "config", message: error.to_string() }
             })?;
             print_line(text.trim_end())?;
@@ -80,12 +80,12 @@ impl ServeArgs {
         for warning in warnings.iter().chain(&loaded.warnings()) {
             tracing::warn!("{warning}");
         }
-        for (id, advice) in OF_CLIENTS {
+        for (id, advice) in CLIENT_FLAG_HINTS {
             if is_typed(id) {
                 tracing::warn!("--{} has no effect on serve; {advice}", id.replace('_', "-"));
             }
         }
-        warn_of_idle_settings(&loaded.settings);
+        warn_of_unused_settings(&loaded.settings);
         let routes = loaded.settings.live.routing.routes.clone();
         if !sources.more.mirror.is_empty() {
             warn_of_mirrors(&routes, loaded.more_options.route.len());
@@ -94,7 +94,7 @@ impl ServeArgs {
             warn_of_origin(&routes);
         }
         // If the file alone is the cause, its findings have the warning.
-        if let Some(why) = loaded.more_options.idle_host_header()
+        if let Some(why) = loaded.more_options.host_header_warning()
             && (sources.more.host_header.is_some() || !sources.more.origin.is_empty())
         {
             tracing::warn!("--host-header {why}");
@@ -110,7 +110,7 @@ impl ServeArgs {
             let limit =
                 if has_max_object { ready.cache.max_object } else { ready.cache.capacity / 8 * 7 };
             mirrors::warn_of_small_cache(&routes, limit, has_max_object);
-            announced = announce(ready, size, limit, &routes, &tokens);
+            announced = print_startup_summary(ready, size, limit, &routes, &tokens);
         });
         let ended = runtime.block_on(running.boxed_local());
         tracing.end();
@@ -122,14 +122,14 @@ impl ServeArgs {
 }
 
 /// Warns about settings that have no effect. On a node with origins, also points out that `ttl` applies only to uploaded objects.
-fn warn_of_idle_settings(settings: &Settings) {
+fn warn_of_unused_settings(settings: &Settings) {
     let warnings = idle::warnings(settings);
     for (_, warning) in &warnings {
         tracing::warn!("{warning}");
     }
     if warnings.is_empty() && !settings.storage.ttl.is_zero() && settings.live.routing.has_origins()
     {
-        tracing::info!("ttl holds only for objects that clients PUT; {}", idle::TTL_OF_ROUTES);
+        tracing::info!("ttl holds only for objects that clients PUT; {}", idle::ROUTE_TTL_HINT);
     }
 }
 
@@ -139,8 +139,9 @@ fn warn_of_mirrors(routes: &[RouteSettings], tables: usize) {
     let all: Vec<&RouteSettings> = routes.iter().collect();
     for (index, route) in routes.iter().enumerate().skip(tables) {
         if let Some(mirror) = &route.mirror
-            && let Some(why) =
-                file::doubt(&all[..=index], |first| name_of(&routes[first], first < tables))
+            && let Some(why) = file::route_conflict_warning(&all[..=index], |first| {
+                name_of(&routes[first], first < tables)
+            })
         {
             tracing::warn!("--mirror {}: {why}", mirror.preset.about().name);
         }
@@ -158,8 +159,12 @@ fn name_of(route: &RouteSettings, is_table: bool) -> String {
 /// Logs warnings about the route that `--origin` adds after all others: a conflict with an earlier route, or a missing folder.
 fn warn_of_origin(routes: &[RouteSettings]) {
     let all: Vec<&RouteSettings> = routes.iter().collect();
-    let doubt = file::doubt(&all, |first| name_of(&routes[first], false));
-    let missing = all.last().map_or(&[][..], |last| &last.origins).iter().filter_map(file::missing);
+    let doubt = file::route_conflict_warning(&all, |first| name_of(&routes[first], false));
+    let missing = all
+        .last()
+        .map_or(&[][..], |last| &last.origins)
+        .iter()
+        .filter_map(file::missing_folder_warning);
     for why in doubt.into_iter().chain(missing) {
         tracing::warn!("--origin: {why}");
     }
@@ -242,7 +247,7 @@ fn file_len(path: &Path) -> u64 {
 
 /// Prints the startup summary: the listeners, the cache's state, the routes and mirrors, and finally `READY`. `size` is the cache file's
 /// length before and after startup. `max_response` is the size limit for caching a response of known length.
-fn announce(
+fn print_startup_summary(
     ready: &Ready,
     size: (u64, u64),
     max_response: u64,
@@ -272,7 +277,7 @@ fn announce(
     }
     let cache = &ready.cache;
     let file = match size {
-        _ if ready.disks > 1 => counted(ready.disks, "disk"),
+        _ if ready.disks > 1 => count_with_noun(ready.disks, "disk"),
         (_, 0) => "block device".to_owned(),
         (before, now) if before > 0 && before < now => {
             format!("{} file, grown from {}", human_bytes(now), human_bytes(before))
@@ -295,7 +300,7 @@ fn announce(
     writeln!(
         out,
         "index {}, {} of at most {}, recovered in {:.1} ms",
-        counted(cache.recovered_objects, "object"),
+        count_with_noun(cache.recovered_objects, "object"),
         human_bytes(cache.index_bytes),
         human_bytes(cache.index_limit),
         cache.recovery_us as f64 / 1000.0,
@@ -309,13 +314,13 @@ fn announce(
         yes(cache.direct),
         yes(cache.mapped),
         yes(cache.sendfile),
-        counted(ready.workers, "network thread"),
+        count_with_noun(ready.workers, "network thread"),
     )?;
-    for line in super::routes::lines(routes) {
-        writeln!(out, "{}", harmless(&straightway_proxy::redacted(&line)))?;
+    for line in super::routes::format_lines(routes) {
+        writeln!(out, "{}", escape_controls(&straightway_proxy::redacted(&line)))?;
     }
     if let Some(url) = &ready.public_url {
-        for line in mirrors::lines(routes, tokens, url) {
+        for line in mirrors::format_lines(routes, tokens, url) {
             writeln!(out, "{line}")?;
         }
     }

@@ -1,7 +1,7 @@
 //! Makes flags such as `--listen` repeatable, by joining their values into the single string that [`ServeOptions`] stores.
 use clap::{ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
-use crate::config::options::{JOINED, ServeOptions, separator};
+use crate::config::options::{REPEATABLE_KEYS, ServeOptions, separator};
 
 /// A wrapper for parsing [`ServeOptions`] that allows flags such as `--listen` to be repeated.
 #[derive(Debug)]
@@ -9,16 +9,16 @@ pub(super) struct TypedOptions(pub(super) ServeOptions);
 
 impl Args for TypedOptions {
     fn augment_args(command: Command) -> Command {
-        several(ServeOptions::augment_args(command))
+        allow_repeated_flags(ServeOptions::augment_args(command))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        several(ServeOptions::augment_args_for_update(command))
+        allow_repeated_flags(ServeOptions::augment_args_for_update(command))
     }
 }
 
-fn several(command: Command) -> Command {
-    JOINED
+fn allow_repeated_flags(command: Command) -> Command {
+    REPEATABLE_KEYS
         .into_iter()
         .fold(command, |command, id| command.mut_arg(id, |flag| flag.action(ArgAction::Append)))
 }
@@ -30,7 +30,7 @@ impl FromArgMatches for TypedOptions {
 
     fn from_arg_matches_mut(matches: &mut ArgMatches) -> Result<Self, Error> {
         // First, because reading the options removes them from `matches`.
-        let [listen, cluster_advertise, origins, cache] = JOINED.map(|id| {
+        let [listen, cluster_advertise, origins, cache] = REPEATABLE_KEYS.map(|id| {
             let texts: Vec<String> = matches.get_many::<String>(id)?.cloned().collect();
             Some(texts.join(separator(id)))
         });

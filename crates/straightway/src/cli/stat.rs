@@ -8,16 +8,16 @@ use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::artifacts::{self, has_kind, name_in};
+use super::artifacts::{self, has_kind, parse_name_unless_key};
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::names::fetch_json;
-use super::output::{harmless, print_json, print_line, print_table};
-use super::typed_path::typed_path;
+use super::output::{escape_controls, print_json, print_line, print_table};
+use super::typed_path::path_parser;
 use super::{listeners, names};
 use crate::client::{Client, ClientError};
 use crate::config::units::{human_bytes, human_duration};
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 
 /// Arguments of `stat`.
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub(super) struct StatArgs {
     #[arg(long)]
     all: bool,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -36,7 +36,7 @@ impl StatArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let token_file = self.token_file.as_ref();
         let Some(key) = self.key else {
-            let client = listeners::admin_to_read(global, token_file).await?;
+            let client = listeners::admin_read_client(global, token_file).await?;
             let statistics: Value = fetch_json(&client, "/api/stats").await?;
             if global.quiet && !global.json {
                 return check_health(&statistics);
@@ -47,13 +47,13 @@ impl StatArgs {
             return Ok(summary(&statistics).iter().try_for_each(|line| print_line(line))?);
         };
         if has_kind(&key)
-            && let admin = listeners::admin_to_read(global, token_file).await?
-            && let Some(filter) = name_in(&admin, &key, false).await?
+            && let admin = listeners::admin_read_client(global, token_file).await?
+            && let Some(filter) = parse_name_unless_key(&admin, &key, false).await?
         {
             return artifacts::describe(global, &admin, &filter.name).await;
         }
         names::refuse_redacted(&key)?;
-        let client = listeners::data_to_read(global, token_file)?.for_name(&key);
+        let client = listeners::data_read_client(global, token_file)?.for_name(&key);
         let target = Client::key_path(&key);
         let mut headers = HeaderMap::new();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached, max-stale"));
@@ -124,12 +124,12 @@ fn flatten(prefix: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
 
 /// The most important statistics, in lines that fit a screen. Parts that the node does not have are left out.
 fn summary(all: &Value) -> Vec<String> {
-    let number = |path: &str| number(all, path);
+    let number = |path: &str| number_at(all, path);
     let share = |part: u64, whole: u64| match whole {
         0 => String::new(),
         whole => format!(" ({:.1} %)", 100.0 * part as f64 / whole as f64),
     };
-    let mut parts = health(all);
+    let mut parts = health_lines(all);
     let mut part = |name: &'static str, text: String| parts.push((name, text));
     let url = all["info"]["url"].as_str().unwrap_or("?");
     let uptime = all["uptime_s"].as_f64().and_then(|s| Duration::try_from_secs_f64(s).ok());
@@ -143,7 +143,7 @@ fn summary(all: &Value) -> Vec<String> {
         "cache",
         format!(
             "{}, {used} of {capacity}{share_used}",
-            counted(number("/cache/objects"), "object")
+            count_with_noun(number("/cache/objects"), "object")
         ),
     );
     for disk in all["disks"].as_array().into_iter().flatten() {
@@ -182,9 +182,9 @@ fn summary(all: &Value) -> Vec<String> {
         "lookups",
         format!(
             "{}{}, {}",
-            counted(hits, "hit"),
+            count_with_noun(hits, "hit"),
             share(hits, hits + misses),
-            counted(misses, "miss")
+            count_with_noun(misses, "miss")
         ),
     );
     if number("/memory/setting") > 0 {
@@ -195,30 +195,34 @@ fn summary(all: &Value) -> Vec<String> {
         let share = share(hit, hit + missed);
         part("memory", format!("{used} of {limit}, {served} served from it{share}"));
     }
-    let open = counted(number("/http/connections_open"), "connection");
-    let requests = counted(number("/http/requests"), "request");
+    let open = count_with_noun(number("/http/connections_open"), "connection");
+    let requests = count_with_noun(number("/http/requests"), "request");
     let sent = human_bytes(number("/http/sent_bytes"));
     let received = human_bytes(number("/http/received_bytes"));
     part("clients", format!("{open}, {requests}, {sent} sent, {received} received"));
-    parts.extend(routes(all));
+    parts.extend(route_lines(all));
     let subscribers = number("/feed/subscribers");
     let events = number("/feed/events");
     parts.push((
         "feed",
-        format!("{}, {}", counted(subscribers, "subscriber"), counted(events, "event")),
+        format!(
+            "{}, {}",
+            count_with_noun(subscribers, "subscriber"),
+            count_with_noun(events, "event")
+        ),
     ));
-    parts.extend(cluster(all));
-    parts.extend(faults(all).map(|faults| ("faults", faults)));
-    let lines = parts.iter().map(|(name, text)| format!("{name:9} {}", harmless(text)));
+    parts.extend(cluster_line(all));
+    parts.extend(fault_summary(all).map(|faults| ("faults", faults)));
+    let lines = parts.iter().map(|(name, text)| format!("{name:9} {}", escape_controls(text)));
     lines.chain(["All statistics: straightway stat --all".to_owned()]).collect()
 }
 
-fn number(all: &Value, path: &str) -> u64 {
+fn number_at(all: &Value, path: &str) -> u64 {
     all.pointer(path).and_then(Value::as_u64).unwrap_or(0)
 }
 
 /// The lines about the node's health: the status, then each reason and its advice. Older nodes report no health.
-fn health(all: &Value) -> Vec<(&'static str, String)> {
+fn health_lines(all: &Value) -> Vec<(&'static str, String)> {
     let Some(status) = all["health"]["status"].as_str() else { return Vec::new() };
     let mut parts = vec![("health", status.to_owned())];
     for reason in all["health"]["reasons"].as_array().into_iter().flatten() {
@@ -230,8 +234,8 @@ fn health(all: &Value) -> Vec<(&'static str, String)> {
     parts
 }
 
-fn routes(all: &Value) -> Vec<(&'static str, String)> {
-    let configured = number(all, "/routes/configured");
+fn route_lines(all: &Value) -> Vec<(&'static str, String)> {
+    let configured = number_at(all, "/routes/configured");
     if configured == 0 {
         return Vec::new();
     }
@@ -245,10 +249,10 @@ fn routes(all: &Value) -> Vec<(&'static str, String)> {
     for (origin, stats) in origins.into_iter().take(5) {
         let errors = stats["errors"].as_object().into_iter().flatten();
         let errors: u64 = errors.filter_map(|(_, count)| count.as_u64()).sum();
-        let requests = counted(&stats["requests"], "request");
-        let errors = counted(errors, "error");
+        let requests = count_with_noun(&stats["requests"], "request");
+        let errors = count_with_noun(errors, "error");
         let counts = format!("{origin}: {requests}, {errors}");
-        let times_us = ["/latency_p50_us", "/latency_p99_us"].map(|path| number(stats, path));
+        let times_us = ["/latency_p50_us", "/latency_p99_us"].map(|path| number_at(stats, path));
         if times_us[0] == 0 {
             parts.push(("", format!("{counts}, no answer")));
             continue;
@@ -260,29 +264,29 @@ fn routes(all: &Value) -> Vec<(&'static str, String)> {
     parts
 }
 
-fn cluster(all: &Value) -> Option<(&'static str, String)> {
+fn cluster_line(all: &Value) -> Option<(&'static str, String)> {
     let cluster = all.get("cluster")?;
-    let leader = match (number(cluster, "/is_leader"), number(cluster, "/has_leader")) {
+    let leader = match (number_at(cluster, "/is_leader"), number_at(cluster, "/has_leader")) {
         (1, _) => "this one leads",
         (_, 1) => "another one leads",
         _ => "no leader",
     };
-    let lease = if number(cluster, "/lease_held") == 1 { "lease held" } else { "no lease" };
-    let members = number(cluster, "/members");
-    let short = number(cluster, "/objects_short");
+    let lease = if number_at(cluster, "/lease_held") == 1 { "lease held" } else { "no lease" };
+    let members = number_at(cluster, "/members");
+    let short = number_at(cluster, "/objects_short");
     let lack = if short == 1 { "lacks" } else { "lack" };
     Some((
         "cluster",
         format!(
             "{}, {leader}, {lease}, {} {lack} copies",
-            counted(members, "member"),
-            counted(short, "object")
+            count_with_noun(members, "member"),
+            count_with_noun(short, "object")
         ),
     ))
 }
 
 /// A summary of the faults since the node started. `None` if there were none.
-fn faults(all: &Value) -> Option<String> {
+fn fault_summary(all: &Value) -> Option<String> {
     let counts = [
         ("/cache/checksum_failures", "damaged object", ""),
         ("/cache/io_errors", "I/O error", ""),
@@ -290,13 +294,13 @@ fn faults(all: &Value) -> Option<String> {
         ("/http/aborted_responses", "response", " cut off"),
         ("/http/tls_failures", "failed TLS handshake", ""),
     ];
-    let counts = counts.map(|(path, noun, rest)| (number(all, path), noun, rest));
+    let counts = counts.map(|(path, noun, rest)| (number_at(all, path), noun, rest));
     let counts = counts.iter().filter(|(count, ..)| *count > 0);
-    let gone = (number(all, "/cache/file_in_place") == 0)
+    let gone = (number_at(all, "/cache/file_in_place") == 0)
         .then(|| "the cache file is gone or cut (see /health/ready)".to_owned());
     let faults: Vec<String> = gone
         .into_iter()
-        .chain(counts.map(|(count, noun, rest)| counted(count, noun) + rest))
+        .chain(counts.map(|(count, noun, rest)| count_with_noun(count, noun) + rest))
         .collect();
     (!faults.is_empty()).then(|| faults.join(", "))
 }

@@ -12,17 +12,17 @@ use super::failure::Failure;
 use super::files::{LocalFile, LocalFiles, folder_prefix};
 use super::global::GlobalOptions;
 use super::listeners;
-use super::many::{FileProgress, each, tell_skipped};
+use super::many::{FileProgress, for_each_file, print_skipped};
 use super::names::ObjectRemover;
 use super::objects::list;
-use super::output::{TransferBar, harmless, print_json, print_line};
-use super::own_keys::{OwnKeys, routed};
+use super::output::{TransferBar, escape_controls, print_json, print_line};
+use super::own_keys::{OwnKeys, routed_key_error};
 use super::put::MetadataOptions;
-use super::typed_path::typed_path;
+use super::typed_path::path_parser;
 use crate::client::{Client, ClientError, digest_of_file, put_file};
 use crate::config::options::ConfigError;
 use crate::config::units::human_bytes;
-use crate::http::command::OWN;
+use crate::http::command::COMMAND_UPLOADED;
 
 /// Arguments of `sync`.
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ pub(super) struct SyncArgs {
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -59,7 +59,7 @@ struct Tally {
 
 impl SyncArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::data(global, self.token_file.as_ref())?.for_own_keys();
+        let client = listeners::data_client(global, self.token_file.as_ref())?.for_uploads();
         let prefix = folder_prefix(&self.prefix);
         if !self.folder.is_dir() {
             let message =
@@ -69,7 +69,7 @@ impl SyncArgs {
         let mut files = LocalFiles::default();
         files.add_folder(&self.folder, &prefix);
         let LocalFiles { found, skipped } = files;
-        let mut is_complete = tell_skipped(&skipped, global.quiet);
+        let mut is_complete = print_skipped(&skipped, global.quiet);
         // A folder that is not mounted looks empty.
         if self.delete && found.is_empty() {
             let message = format!(
@@ -81,9 +81,9 @@ impl SyncArgs {
         let keys: HashSet<String> = found.iter().map(|file| file.key.clone()).collect();
         let bytes = found.iter().map(|file| file.len).sum();
         let tally = Tally::default();
-        let bar = Arc::new(TransferBar::of_many(found.len(), bytes, global.quiet));
+        let bar = Arc::new(TransferBar::for_files(found.len(), bytes, global.quiet));
         let own_keys = OwnKeys::new(&client);
-        let sent = each(found, self.jobs.into(), &bar, global.json, async |file| {
+        let sent = for_each_file(found, self.jobs.into(), &bar, global.json, async |file| {
             own_keys.check(&file.key).await?;
             self.send(&client, &file, &bar, &tally, global).await
         })
@@ -91,11 +91,11 @@ impl SyncArgs {
         bar.finish();
         is_complete &= sent?;
         if self.delete && is_complete {
-            self.remove_others(&client, &prefix, &keys, &tally, global).await?;
+            self.remove_extraneous(&client, &prefix, &keys, &tally, global).await?;
         } else if self.delete {
             eprintln!("warning: nothing is removed, because not all files could be stored");
         }
-        self.tell_all(&tally, global)?;
+        self.print_summary(&tally, global)?;
         if is_complete { Ok(()) } else { Err(Failure::Printed) }
     }
 
@@ -116,16 +116,16 @@ impl SyncArgs {
         let mut bytes = file.len;
         if !self.dry_run {
             let options = self.described.options(&file.key, None);
-            bytes = put_file(client, &file.path, &file.key, &options, FileProgress::of(bar))
+            bytes = put_file(client, &file.path, &file.key, &options, FileProgress::new(bar))
                 .await?
                 .bytes;
         }
         tally.stored.fetch_add(1, Ordering::Relaxed);
         tally.bytes.fetch_add(bytes, Ordering::Relaxed);
-        bar.beside(|| self.tell(&file.key, "stored", Some(bytes), global))
+        bar.suspend(|| self.print_action(&file.key, "stored", Some(bytes), global))
     }
 
-    async fn remove_others(
+    async fn remove_extraneous(
         &self,
         client: &Client,
         prefix: &str,
@@ -133,8 +133,8 @@ impl SyncArgs {
         tally: &Tally,
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
-        let admin = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
-        let mut remover = ObjectRemover::new(client, OWN);
+        let admin = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
+        let mut remover = ObjectRemover::new(client, COMMAND_UPLOADED);
         for object in list(&admin, prefix).await? {
             let Some(key) = object["key"].as_str().filter(|key| !keys.contains(*key)) else {
                 continue;
@@ -149,12 +149,12 @@ impl SyncArgs {
                 }
             }
             tally.removed.fetch_add(1, Ordering::Relaxed);
-            self.tell(key, "removed", None, global)?;
+            self.print_action(key, "removed", None, global)?;
         }
         Ok(())
     }
 
-    fn tell(
+    fn print_action(
         &self,
         key: &str,
         done: &str,
@@ -168,12 +168,12 @@ impl SyncArgs {
         } else if !global.quiet {
             let would = if self.dry_run { "would be " } else { "" };
             let size = bytes.map_or_else(String::new, |bytes| human_bytes(bytes) + " ");
-            print_line(&format!("{}: {size}{would}{done}", harmless(key)))?;
+            print_line(&format!("{}: {size}{would}{done}", escape_controls(key)))?;
         }
         Ok(())
     }
 
-    fn tell_all(&self, tally: &Tally, global: &GlobalOptions) -> Result<(), Failure> {
+    fn print_summary(&self, tally: &Tally, global: &GlobalOptions) -> Result<(), Failure> {
         if global.json || global.quiet {
             return Ok(());
         }
@@ -200,7 +200,7 @@ async fn is_stored(client: &Client, file: &LocalFile) -> Result<bool, Failure> {
     let reply = match reply {
         Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(false),
         Err(ClientError::Refused { status: StatusCode::CONFLICT, .. }) => {
-            return Err(routed(&file.key));
+            return Err(routed_key_error(&file.key));
         }
         reply => reply?,
     };

@@ -11,11 +11,11 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::names::fetch_json;
-use super::output::{harmless, print_json, print_line};
-use super::typed_path::typed_path;
+use super::output::{escape_controls, print_json, print_line};
+use super::typed_path::path_parser;
 use crate::config::units::human_bytes;
 
-const PERIOD: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `top`.
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub(super) struct TopArgs {
     #[arg(long)]
     once: bool,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -53,7 +53,7 @@ struct Row {
 
 impl TopArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let prefix = self
             .prefix
             .as_ref()
@@ -70,23 +70,23 @@ impl TopArgs {
                 eprintln!(
                     "no request of the last {} s matches {}",
                     ranking.window_s,
-                    harmless(&prefix)
+                    escape_controls(&prefix)
                 );
             }
-            return Ok(table(&ranking.urls).iter().try_for_each(|line| print_line(line))?);
+            return Ok(format_table(&ranking.urls).iter().try_for_each(|line| print_line(line))?);
         }
         loop {
-            let frame = frame(&ranking, &self.by, terminal_lines());
+            let frame = render_screen(&ranking, &self.by, terminal_lines());
             io::stdout().write_all(frame.as_bytes())?;
             io::stdout().flush()?;
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(REFRESH_INTERVAL).await;
             ranking = fetch_json(&client, &path).await?;
         }
     }
 }
 
-fn table(rows: &[Row]) -> Vec<String> {
-    let route = |row: &Row| harmless(row.route.as_deref().unwrap_or("-"));
+fn format_table(rows: &[Row]) -> Vec<String> {
+    let route = |row: &Row| escape_controls(row.route.as_deref().unwrap_or("-"));
     let width = rows.iter().map(|row| route(row).chars().count()).fold("ROUTE".len(), usize::max);
     let line = |[requests, bytes, misses, route, url]: [String; 5]| {
         format!("{requests:>9}  {bytes:>9}  {misses:>9}  {route:width$}  {url}")
@@ -94,7 +94,7 @@ fn table(rows: &[Row]) -> Vec<String> {
     let cells = rows.iter().map(|row| {
         let requests = row.requests.to_string();
         let misses = row.misses.to_string();
-        [requests, human_bytes(row.bytes), misses, route(row), harmless(&row.url)]
+        [requests, human_bytes(row.bytes), misses, route(row), escape_controls(&row.url)]
     });
     let headings = ["REQUESTS", "BYTES", "MISSES", "ROUTE", "URL"].map(String::from);
     std::iter::once(headings).chain(cells).map(line).collect()
@@ -102,10 +102,10 @@ fn table(rows: &[Row]) -> Vec<String> {
 
 /// Renders one screen of `top`, `height` lines high, with escape codes that overwrite the previous screen. The text restores each terminal
 /// mode that it changes, so Ctrl-C needs no cleanup.
-fn frame(ranking: &Ranking, by: &str, height: usize) -> String {
+fn render_screen(ranking: &Ranking, by: &str, height: usize) -> String {
     let none = if ranking.urls.is_empty() { ": none" } else { "" };
     let title = format!("URLs by {by} in the last {} s{none} (Ctrl-C ends)", ranking.window_s);
-    let lines = [title, String::new()].into_iter().chain(table(&ranking.urls));
+    let lines = [title, String::new()].into_iter().chain(format_table(&ranking.urls));
     // Go to the top and cut long lines. The cursor ends in a line of its own.
     let mut frame = String::from("\x1b[H\x1b[?7l");
     for line in lines.take(height.saturating_sub(1)) {
@@ -137,8 +137,8 @@ mod tests {
             misses: 0,
         };
         let ranking = Ranking { window_s: 60, urls: (0..50).map(row).collect() };
-        let lines = table(&ranking.urls);
+        let lines = format_table(&ranking.urls);
         assert_eq!(lines[2], r"        1   2.00 KiB          0  \u{7}  /a\u{1b}]0;x\u{9b}");
-        assert_eq!(frame(&ranking, "bytes", 10).matches('\n').count(), 9);
+        assert_eq!(render_screen(&ranking, "bytes", 10).matches('\n').count(), 9);
     }
 }

@@ -6,11 +6,11 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use crate::config::values;
 
 /// The parser for arguments that name a file.
-pub(super) fn typed_path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().map(cleaned)
+pub(super) fn path_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().map(clean_path)
 }
 
 /// Strips a byte order mark and a trailing line ending from `path`, unless the unmodified path exists.
-pub(super) fn cleaned(path: PathBuf) -> PathBuf {
-    path.to_str().map(values::path).unwrap_or(path)
+pub(super) fn clean_path(path: PathBuf) -> PathBuf {
+    path.to_str().map(values::parse_path).unwrap_or(path)
 }

@@ -81,7 +81,11 @@ const TIPS: &[(&str, &str, &str)] = &[
 
 /// Improves clap's suggestions in an `error` about an unknown argument or subcommand. `arguments` is the full command line, including the
 /// program name.
-pub(super) fn mend(mut error: Error, command: &Command, arguments: &[OsString]) -> Error {
+pub(super) fn improve_suggestions(
+    mut error: Error,
+    command: &Command,
+    arguments: &[OsString],
+) -> Error {
     let typed = match error.kind() {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),
@@ -96,7 +100,7 @@ pub(super) fn mend(mut error: Error, command: &Command, arguments: &[OsString]) 
         [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested]
     {
         let Some(suggested) = error.remove(kind) else { continue };
-        if let Some(harmless) = harmless_part(suggested).filter(|_| tip.is_none()) {
+        if let Some(harmless) = filter_suggestions(suggested).filter(|_| tip.is_none()) {
             error.insert(kind, harmless);
         } else {
             // It repeats a suggested flag.
@@ -116,18 +120,18 @@ fn tip_for(command: &str, typed: &str) -> Option<&'static str> {
     row.map(|(.., tip)| *tip)
 }
 
-fn harmless_part(suggested: ContextValue) -> Option<ContextValue> {
+fn filter_suggestions(suggested: ContextValue) -> Option<ContextValue> {
     match suggested {
         // The likeliest name is the last. Without it, the others would mislead.
         ContextValue::Strings(mut names) if names.last().is_some_and(|name| may_suggest(name)) => {
             names.retain(|name| may_suggest(name));
             Some(ContextValue::Strings(names))
         }
-        other => is_harmless(&other.to_string()).then_some(other),
+        other => is_safe_to_suggest(&other.to_string()).then_some(other),
     }
 }
 
-fn is_harmless(text: &str) -> bool {
+fn is_safe_to_suggest(text: &str) -> bool {
     text.split([' ', ',', '\'']).all(may_suggest)
 }
 
@@ -138,7 +142,7 @@ mod tests {
     #[test]
     fn the_tips_for_words_of_other_tools_are_harmless() {
         for (.., tip) in TIPS {
-            assert!(is_harmless(tip), "{tip}");
+            assert!(is_safe_to_suggest(tip), "{tip}");
         }
     }
 }

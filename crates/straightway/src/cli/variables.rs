@@ -5,24 +5,24 @@ use crate::suggestion::may_suggest;
 
 const PREFIX: &str = "STRAIGHTWAY_";
 /// Environment variables that have no corresponding command-line flag.
-const WITHOUT_FLAG: [&str; 2] = ["STRAIGHTWAY_LOG", "STRAIGHTWAY_LOGIN"];
+const VARIABLES_WITHOUT_FLAG: [&str; 2] = ["STRAIGHTWAY_LOG", "STRAIGHTWAY_LOGIN"];
 
 /// Returns a warning for each environment variable that looks like a misspelled `STRAIGHTWAY_*` variable.
 pub(super) fn warnings(command: &Command) -> Vec<String> {
-    let mut known = WITHOUT_FLAG.to_vec();
-    collect(command, &mut known);
+    let mut known = VARIABLES_WITHOUT_FLAG.to_vec();
+    collect_variables(command, &mut known);
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    names.filter_map(|name| warning(&name, &known)).collect()
+    names.filter_map(|name| typo_warning(&name, &known)).collect()
 }
 
-fn collect<'a>(command: &'a Command, known: &mut Vec<&'a str>) {
+fn collect_variables<'a>(command: &'a Command, known: &mut Vec<&'a str>) {
     known.extend(command.get_arguments().filter_map(|flag| flag.get_env()?.to_str()));
-    command.get_subcommands().for_each(|inner| collect(inner, known));
+    command.get_subcommands().for_each(|inner| collect_variables(inner, known));
 }
 
 /// Returns a warning if `name` is similar to a `known` environment variable. Other names are ignored, because other programs may set them:
 /// Kubernetes sets `STRAIGHTWAY_PORT` for a service called `straightway`.
-fn warning(name: &str, known: &[&str]) -> Option<String> {
+fn typo_warning(name: &str, known: &[&str]) -> Option<String> {
     let typed = name.to_ascii_uppercase();
     let is_ours = strsim::osa_distance(typed.get(..PREFIX.len())?, PREFIX) <= 3;
     if !is_ours || known.contains(&name) || typed == "STRAIGHTWAY_PORT" {
@@ -45,7 +45,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_variable_leads_to_format(word in mistyped(&["FORMAT"])) {
-            let text = warning(&format!("{PREFIX}{word}"), &["STRAIGHTWAY_FORMAT"]);
+            let text = typo_warning(&format!("{PREFIX}{word}"), &["STRAIGHTWAY_FORMAT"]);
             assert!(!text.unwrap_or_default().contains("may be meant"));
         }
     }
@@ -54,11 +54,11 @@ mod tests {
     fn only_slips_are_named() {
         let known = ["STRAIGHTWAY_MIRROR", "STRAIGHTWAY_HOST"];
         for name in ["STRAIGHTWAY_MIRRORS", "straightway_mirror", "STRAIGHWAY_MIRROR"] {
-            let warning = warning(name, &known).expect(name);
+            let warning = typo_warning(name, &known).expect(name);
             assert!(warning.ends_with("STRAIGHTWAY_MIRROR may be meant"), "{warning}");
         }
         for name in ["STRAIGHTWAY_HOST", "STRAIGHTWAY_PORT", "STRAIGHTWAY_SERVICE_HOST", "HOST"] {
-            assert_eq!(warning(name, &known), None);
+            assert_eq!(typo_warning(name, &known), None);
         }
     }
 }

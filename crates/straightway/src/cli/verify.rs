@@ -12,12 +12,12 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::missing::MissingMembers;
-use super::output::{TransferBar, harmless, print_json, print_line};
-use super::typed_path::typed_path;
+use super::output::{TransferBar, escape_controls, print_json, print_line};
+use super::typed_path::path_parser;
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
 use crate::client::Progress as _;
 use crate::config::units::{clean, human_bytes};
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 
 const ENDPOINT: &str = "/api/verify";
 /// Maximum size of the verification report, which arrives as one line. It takes about 200 bytes per listed file.
@@ -27,10 +27,10 @@ const MAX_LINE_BYTES: usize = 1 << 30;
 #[derive(Debug, Args)]
 pub(super) struct VerifyArgs {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
-    #[arg(required = true, value_name = "NAME", value_parser = name_or_beginning)]
+    #[arg(required = true, value_name = "NAME", value_parser = parse_name_or_prefix)]
     names: Vec<String>,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -40,7 +40,7 @@ impl VerifyArgs {
         let report = self.request(global, &bar).await;
         bar.finish();
         let report = report?;
-        MissingMembers::of(report.missing_members.clone()).warn("checked");
+        MissingMembers::new(report.missing_members.clone()).warn("checked");
         let printed = match () {
             () if global.json => print_json(&report),
             () if global.quiet => Ok(()),
@@ -49,7 +49,7 @@ impl VerifyArgs {
         };
         for VerifiedArtifact { name, advice, .. } in &report.artifacts {
             if let Some(advice) = advice.as_ref().filter(|_| !global.json) {
-                eprintln!("error: {}", harmless(&format!("{name}: {advice}")));
+                eprintln!("error: {}", escape_controls(&format!("{name}: {advice}")));
             }
         }
         // A closed pipe counts as a success, which must not hide damage.
@@ -61,7 +61,7 @@ impl VerifyArgs {
         global: &GlobalOptions,
         bar: &TransferBar,
     ) -> Result<VerifyReport, Failure> {
-        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&VerifyRequest { names: self.names })?;
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
         let headers =
@@ -96,7 +96,7 @@ impl VerifyArgs {
     }
 }
 
-pub(super) fn name_or_beginning(typed: &str) -> Result<String, NameError> {
+pub(super) fn parse_name_or_prefix(typed: &str) -> Result<String, NameError> {
     ArtifactName::beginning(clean(typed)).map(|_| clean(typed).to_owned())
 }
 
@@ -104,7 +104,10 @@ fn print_artifact(artifact: &VerifiedArtifact) -> std::io::Result<()> {
     let VerifiedArtifact { name, state, files, .. } = artifact;
     let state = if *state == CheckState::Missing { "incomplete" } else { state.name() };
     let size = human_bytes(files.iter().filter_map(|file| file.bytes).fold(0, u64::saturating_add));
-    print_line(&harmless(&format!("{name}: {state}, {}, {size}", counted(files.len(), "file"))))?;
+    print_line(&escape_controls(&format!(
+        "{name}: {state}, {}, {size}",
+        count_with_noun(files.len(), "file")
+    )))?;
     for file in files.iter().filter(|file| file.state != CheckState::Sound) {
         let members: Vec<_> = file.damaged_on.iter().map(|id| format!("member {id}")).collect();
         let damage = match file.damaged_on.first() {
@@ -112,7 +115,7 @@ fn print_artifact(artifact: &VerifiedArtifact) -> std::io::Result<()> {
             Some(0) => " (was damaged)".to_owned(),
             Some(_) => format!(" (was damaged on {})", members.join(", ")),
         };
-        print_line(&format!("  {}: {}{damage}", harmless(&file.name), file.state.name()))?;
+        print_line(&format!("  {}: {}{damage}", escape_controls(&file.name), file.state.name()))?;
     }
     Ok(())
 }

@@ -11,8 +11,8 @@ use super::artifacts::has_kind;
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
-use super::output::harmless;
-use super::typed_path::typed_path;
+use super::output::escape_controls;
+use super::typed_path::path_parser;
 use super::watch_filter::EventFilter;
 use super::watch_requests::describe;
 use crate::client::FeedClient;
@@ -57,7 +57,7 @@ pub(super) struct WatchArgs {
     #[arg(long, default_value = "rkyv", value_parser = ["rkyv", "json"])]
     encoding: String,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -76,7 +76,7 @@ impl WatchArgs {
             )
             .map_err(|message| ConfigError::Value { key: "watch", message })?;
         }
-        let node = listeners::admin(global, self.token_file.as_ref()).await?;
+        let node = listeners::admin_client(global, self.token_file.as_ref()).await?;
         if let Some(unknown) = self.kinds.iter().find(|kind| Kind::from_name(kind).is_none()) {
             let known: Vec<_> = Kind::ALL.into_iter().map(Kind::name).collect();
             let message = format!("{unknown:?} is none; choose of {}", known.join(", "));
@@ -88,7 +88,7 @@ impl WatchArgs {
         } else {
             self.kinds
         };
-        let filter = EventFilter::of(global, &node, prefix, self.requests).await?;
+        let filter = EventFilter::resolve(global, &node, prefix, self.requests).await?;
         let wanted = Subscribe {
             kinds,
             prefix: filter.common_prefix().to_owned(),
@@ -111,11 +111,11 @@ impl WatchArgs {
                 continue;
             }
             let line = if global.json {
-                crate::shown::harmless_json(&event.to_string())
+                crate::shown::escape_json_controls(&event.to_string())
             } else if self.requests {
-                format!("{} {}", clock(&event), describe(&event, color))
+                format!("{} {}", format_time(&event), describe(&event, color))
             } else {
-                line(&event, color)
+                format_event(&event, color)
             };
             let mut out = super::output::stdout();
             writeln!(out, "{line}")?;
@@ -127,16 +127,16 @@ impl WatchArgs {
 }
 
 /// The time of day of an event, in UTC.
-fn clock(event: &Value) -> String {
+fn format_time(event: &Value) -> String {
     let ms = event["timestamp"].as_u64().unwrap_or(0);
     let seconds = ms / 1000 % 86_400;
     format!("{:02}:{:02}:{:02}.{:03}", seconds / 3600, seconds / 60 % 60, seconds % 60, ms % 1000)
 }
 
 /// An event in one line: time, kind, key and details.
-fn line(event: &Value, color: bool) -> String {
+fn format_event(event: &Value, color: bool) -> String {
     let kind = event["kind"].as_str().unwrap_or("?");
-    let clock = clock(event);
+    let clock = format_time(event);
     let paint = match (color, kind) {
         (false, _) => ("", ""),
         (_, "stored") => ("\x1b[32m", "\x1b[0m"),
@@ -144,12 +144,12 @@ fn line(event: &Value, color: bool) -> String {
         (_, "gap") => ("\x1b[33m", "\x1b[0m"),
         _ => ("\x1b[2m", "\x1b[0m"),
     };
-    let text = |name: &str| harmless(event[name].as_str().unwrap_or_default());
+    let text = |name: &str| escape_controls(event[name].as_str().unwrap_or_default());
     let details = match kind {
         "stored" => {
             let size = human_bytes(event["len"].as_u64().unwrap_or(0));
             let tags = event["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            let tags = tags.fold(String::new(), |line, tag| line + " #" + &harmless(tag));
+            let tags = tags.fold(String::new(), |line, tag| line + " #" + &escape_controls(tag));
             format!("{}  {size} {}{tags}", text("key"), text("content_type"))
         }
         "purged" => match &*text("scope") {
@@ -174,10 +174,10 @@ fn line(event: &Value, color: bool) -> String {
                 if looked_up > 0 { 100.0 * number("hits") as f64 / looked_up as f64 } else { 0.0 };
             format!(
                 "{}, {ratio:.1} % hits, {} served, {} copied, {}",
-                crate::shown::counted(number("requests"), "request"),
+                crate::shown::count_with_noun(number("requests"), "request"),
                 human_bytes(number("bytes_served")),
                 human_bytes(number("bytes_copied")),
-                crate::shown::counted(number("objects"), "object"),
+                crate::shown::count_with_noun(number("objects"), "object"),
             )
         }
         _ => text("key"),
@@ -193,15 +193,18 @@ mod tests {
     #[test]
     fn lines_say_what_happened() {
         let stored = json!({ "kind": "stored", "key": "a/b", "timestamp": 3_723_004, "len": 2048, "tags": ["x"], "content_type": "text/plain" });
-        assert_eq!(line(&stored, false), "01:02:03.004 stored   a/b  2.00 KiB text/plain #x");
+        assert_eq!(
+            format_event(&stored, false),
+            "01:02:03.004 stored   a/b  2.00 KiB text/plain #x"
+        );
         let purged = json!({ "kind": "purged", "key": "a/", "scope": "prefix", "timestamp": 0 });
-        assert_eq!(line(&purged, false), "00:00:00.000 purged   a/*");
+        assert_eq!(format_event(&purged, false), "00:00:00.000 purged   a/*");
         let gap = json!({ "kind": "gap", "from": 3, "to": 9, "reason": "lagging", "timestamp": 0 });
-        assert_eq!(line(&gap, false), "00:00:00.000 gap      3 to 9 are missing (lagging)");
-        assert!(line(&stored, true).contains("\x1b[32mstored"));
+        assert_eq!(format_event(&gap, false), "00:00:00.000 gap      3 to 9 are missing (lagging)");
+        assert!(format_event(&stored, true).contains("\x1b[32mstored"));
         let hostile =
             json!({ "kind": "stored", "key": "a\x1b[2J\u{9b}b", "timestamp": 0, "tags": ["\r"] });
-        let shown = line(&hostile, false);
+        let shown = format_event(&hostile, false);
         assert!(
             shown.contains("a\\u{1b}[2J\\u{9b}b") && !shown.chars().any(char::is_control),
             "{shown}"

@@ -1,7 +1,7 @@
 //! [`EventFilter`]: client-side filtering for `watch`. The node's feed can filter by only one key prefix.
 use serde_json::Value;
 
-use super::artifacts::name_in;
+use super::artifacts::parse_name_unless_key;
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::names;
@@ -17,18 +17,21 @@ pub(super) enum EventFilter {
 }
 
 impl EventFilter {
-    pub(super) async fn of(
+    pub(super) async fn resolve(
         global: &GlobalOptions,
         admin: &Client,
         typed: String,
         is_for_requests: bool,
     ) -> Result<Self, Failure> {
-        if let Some(filter) = name_in(admin, &typed, true).await? {
+        if let Some(filter) = parse_name_unless_key(admin, &typed, true).await? {
             return Ok(Self::Name(filter));
         }
         // Without a node, the feed's client waits for one.
-        let resolved =
-            if is_for_requests { None } else { names::prefixes(global, admin, &typed).await.ok() };
+        let resolved = if is_for_requests {
+            None
+        } else {
+            names::resolve_prefixes(global, admin, &typed).await.ok()
+        };
         Ok(Self::Prefixes(resolved.unwrap_or_else(|| vec![typed])))
     }
 
@@ -50,13 +53,13 @@ impl EventFilter {
         match self {
             Self::Prefixes(prefixes) if prefixes.len() == 1 => true,
             Self::Name(filter) if let Some(target) = event["target"].as_str() => {
-                filter.has_target(target)
+                filter.matches_target(target)
             }
             _ if !is_about_key => true,
             Self::Prefixes(prefixes) => {
                 prefixes.iter().any(|prefix| key.starts_with(prefix) || covers(prefix))
             }
-            Self::Name(filter) => filter.has_key(key) || filter.mirrors.keys.iter().any(covers),
+            Self::Name(filter) => filter.matches_key(key) || filter.mirrors.keys.iter().any(covers),
         }
     }
 }

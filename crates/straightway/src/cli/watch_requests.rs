@@ -1,9 +1,9 @@
 //! The text form of `watch --requests`: one aligned line for each request.
 use serde_json::Value;
 
-use super::output::harmless;
+use super::output::escape_controls;
 use crate::config::units::human_bytes;
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 
 /// Width of the column that shows why a request was not a cache hit. It fits the longest reason.
 const REASON_WIDTH: usize = 16;
@@ -16,19 +16,20 @@ pub(super) fn describe(event: &Value, color: bool) -> String {
         return if event["reason"] == "restarted" {
             "the node was restarted; requests since the last one may be missing".to_owned()
         } else {
-            let missed = counted(number("to").saturating_sub(number("from")), "request");
+            let missed = count_with_noun(number("to").saturating_sub(number("from")), "request");
             format!("missed up to {missed}; read faster or use a narrower filter")
         };
     }
-    let text = |name: &str| harmless(event[name].as_str().unwrap_or("-"));
+    let text = |name: &str| escape_controls(event[name].as_str().unwrap_or("-"));
     let status = number("status");
     let (paint, plain) = match status {
         500.. if color => ("\x1b[31m", "\x1b[0m"),
         400.. if color => ("\x1b[33m", "\x1b[0m"),
         _ => ("", ""),
     };
-    let named =
-        |word, name: &str| event[name].as_str().map(|value| format!(" {word} {}", harmless(value)));
+    let named = |word, name: &str| {
+        event[name].as_str().map(|value| format!(" {word} {}", escape_controls(value)))
+    };
     let client: String =
         [named("from", "client"), named("as", "token")].into_iter().flatten().collect();
     format!(
@@ -36,14 +37,14 @@ pub(super) fn describe(event: &Value, color: bool) -> String {
         text("result"),
         text("reason"),
         human_bytes(number("bytes")),
-        duration(number("took_us")),
+        format_duration(number("took_us")),
         text("method"),
         text("target"),
         if event["complete"] == false { " aborted" } else { "" },
     )
 }
 
-fn duration(us: u64) -> String {
+fn format_duration(us: u64) -> String {
     match us {
         0..1000 => format!("{us} µs"),
         1000..1_000_000 => format!("{}.{} ms", us / 1000, us / 100 % 10),

@@ -16,12 +16,14 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use super::pinned::pinned;
-use super::trust::trust;
+use super::pinned::pinned_tls_config;
+use super::trust::build_tls_config;
 use super::url::{port_of, with_scheme};
 use crate::boxed;
 use crate::config::settings::Secret;
-use crate::http::command::{AT_HOST, AT_TARGET, COMMAND, NAME, OWN};
+use crate::http::command::{
+    COMMAND_HEADER, COMMAND_NAME, COMMAND_UPLOADED, RETRY_HOST_HEADER, RETRY_TARGET_HEADER,
+};
 
 /// Why a request to a node failed.
 #[derive(Debug, Error)]
@@ -155,10 +157,10 @@ pub struct Reply {
 /// Timeout for connecting, including the TLS handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node may send nothing while a response is expected.
-pub(super) const SILENCE: Duration = Duration::from_mins(1);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Awaits `act` with the timeout `at_most`. On timeout, returns [`ClientError::Silent`] with `authority` and `what`.
-pub(super) async fn heard<T>(
+pub(super) async fn with_timeout<T>(
     authority: &str,
     what: &'static str,
     at_most: Duration,
@@ -175,7 +177,7 @@ impl Reply {
     pub async fn chunk(&mut self) -> Option<Result<Bytes, ClientError>> {
         loop {
             let Self { body, authority, .. } = self;
-            let frame = heard(authority, "sent more of its answer", SILENCE, async {
+            let frame = with_timeout(authority, "sent more of its answer", READ_TIMEOUT, async {
                 let frame = body.frame().await.transpose();
                 frame.map_err(|source| ClientError::Broken { authority: authority.clone(), source })
             });
@@ -232,7 +234,7 @@ pub struct Client {
 }
 
 /// The characters to percent-encode in a path: all except `/` and the unreserved characters of RFC 3986.
-const PATH: &AsciiSet =
+const PATH_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 impl Client {
@@ -243,16 +245,16 @@ impl Client {
         token: Option<Secret>,
         ca_file: Option<&std::path::Path>,
     ) -> Result<Self, ClientError> {
-        Self::trusting(url, token, || trust(ca_file))
+        Self::with_tls_config(url, token, || build_tls_config(ca_file))
     }
 
     /// Creates a client that, for `https`, trusts the server certificate in `file` in addition to the system's root certificates.
-    pub(crate) fn pinning(
+    pub(crate) fn with_pinned_certificate(
         url: &str,
         token: Option<Secret>,
         file: &std::path::Path,
     ) -> Result<Self, ClientError> {
-        Self::trusting(url, token, || pinned(file))
+        Self::with_tls_config(url, token, || pinned_tls_config(file))
     }
 
     /// Sets a note that is appended to connection, TLS and authentication errors.
@@ -260,7 +262,7 @@ impl Client {
         Self { note: note.map(Arc::from), ..self }
     }
 
-    fn trusting(
+    fn with_tls_config(
         url: &str,
         token: Option<Secret>,
         config: impl FnOnce() -> Result<rustls::ClientConfig, String>,
@@ -312,13 +314,13 @@ impl Client {
     }
 
     /// Configures the client to store objects on the node itself. The node then rejects keys that a route would forward to an origin.
-    pub(crate) fn for_own_keys(self) -> Self {
+    pub(crate) fn for_uploads(self) -> Self {
         Self { are_keys_own: true, ..self }
     }
 
     /// Converts an object key to its percent-encoded URL path.
     pub fn key_path(key: &str) -> String {
-        format!("/{}", utf8_percent_encode(key, PATH))
+        format!("/{}", utf8_percent_encode(key, PATH_ENCODE_SET))
     }
 
     /// The URL of a path at the node.
@@ -345,14 +347,14 @@ impl Client {
         let mut asking = headers.clone();
         asking.remove(header::HOST);
         if self.is_key_typed {
-            asking.insert(COMMAND, HeaderValue::from_static(NAME));
+            asking.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_NAME));
         } else if self.are_keys_own && matches!(method, Method::PUT | Method::HEAD) {
-            asking.insert(COMMAND, HeaderValue::from_static(OWN));
+            asking.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_UPLOADED));
         }
         let reply = self.send_with_token(method.clone(), path, asking, body).await?;
         let is_of_node = self.is_key_typed && reply.cache_status().is_none();
-        let host = reply.headers.get(AT_HOST).filter(|_| is_of_node).cloned();
-        let target = reply.header(AT_TARGET).map(str::to_owned);
+        let host = reply.headers.get(RETRY_HOST_HEADER).filter(|_| is_of_node).cloned();
+        let target = reply.header(RETRY_TARGET_HEADER).map(str::to_owned);
         let Some((host, target)) = host.zip(target) else { return Ok(reply) };
         headers.insert(header::HOST, host);
         self.send_with_token(method, &target, headers, None).await
@@ -422,7 +424,7 @@ impl Client {
         let answer = if has_body {
             answer.await?
         } else {
-            heard(&authority, "answered", SILENCE, answer).await?
+            with_timeout(&authority, "answered", READ_TIMEOUT, answer).await?
         };
         let (head, body) = answer.into_parts();
         Ok(Reply {
@@ -446,14 +448,19 @@ impl Client {
         body: Option<Body>,
     ) -> Result<Reply, ClientError> {
         let reply = self.send(method.clone(), path, headers, body).await?;
-        if reply.status.is_success() { Ok(reply) } else { Err(refused(method, key, reply).await) }
+        if reply.status.is_success() {
+            Ok(reply)
+        } else {
+            Err(error_from_reply(method, key, reply).await)
+        }
     }
 
     /// Opens a connection. Also returns the authority for the `Host` header.
     pub(super) async fn open(&self) -> Result<(Pin<Box<dyn ByteStream>>, String), ClientError> {
         let authority = self.base.authority().map(ToString::to_string).unwrap_or_default();
         let connecting = self.connect(&authority);
-        let io = heard(&authority, "taken the connection", CONNECT_TIMEOUT, connecting).await?;
+        let io =
+            with_timeout(&authority, "taken the connection", CONNECT_TIMEOUT, connecting).await?;
         Ok((io, authority))
     }
 
@@ -489,7 +496,7 @@ impl Client {
 }
 
 /// Converts an error response into a [`ClientError`].
-pub(super) async fn refused(method: Method, key: &str, reply: Reply) -> ClientError {
+pub(super) async fn error_from_reply(method: Method, key: &str, reply: Reply) -> ClientError {
     let status = reply.status;
     let showed_token = reply.showed_token;
     let note = reply.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
@@ -529,7 +536,7 @@ pub(crate) fn detail_of(status: StatusCode, text: &str) -> String {
 }
 
 /// Wraps a stream of chunks as a request body.
-pub(super) fn streamed<S>(stream: S) -> Body
+pub(super) fn body_from_stream<S>(stream: S) -> Body
 where
     S: futures_core::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
 {

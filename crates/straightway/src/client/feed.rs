@@ -25,9 +25,9 @@ use super::place::{Backoff, FeedPosition};
 /// Maximum length of a message that is accepted from a node.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// Maximum length of a message after decompression.
-const MAX_PLAIN_BYTES: usize = 64 * 1024;
+const MAX_DECOMPRESSED_BYTES: usize = 64 * 1024;
 /// After this time without any message or pong, the connection counts as lost.
-const SILENCE: Duration = Duration::from_mins(1);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 type Socket = WebSocketStream<Pin<Box<dyn ByteStream>>>;
 
@@ -99,7 +99,7 @@ impl FeedClient {
     /// # Errors
     /// Returns [`ClientError::Codec`] if the message type registry or the buffer pool cannot be created.
     pub fn new(client: Client, wanted: Subscribe) -> Result<Self, ClientError> {
-        let place = FeedPosition::of(&wanted);
+        let place = FeedPosition::from_subscription(&wanted);
         let pool = BufferPool::new(PoolConfig { name: "feed-client", ..PoolConfig::tiered() });
         Ok(Self {
             client,
@@ -113,7 +113,7 @@ impl FeedClient {
             place,
             backoff: Backoff::default(),
             reconnects: 0,
-            silence: SILENCE,
+            silence: IDLE_TIMEOUT,
         })
     }
 
@@ -168,24 +168,24 @@ impl FeedClient {
             let frame = match timeout_at(link.due, link.socket.next()).await {
                 Ok(Some(Ok(frame))) => frame,
                 Err(_) if !link.asked => {
-                    self.ask().await;
+                    self.send_ping().await;
                     continue;
                 }
                 _ => {
-                    self.lost();
+                    self.on_disconnect();
                     continue;
                 }
             };
             link.due = Instant::now() + self.silence / 2;
             link.asked = false;
-            match self.understand(&frame) {
+            match self.handle_frame(&frame) {
                 Ok(Said::Message(message)) => return Ok(message),
                 Ok(Said::Refused(reason)) => return Err(ClientError::Subscription { reason }),
                 Ok(Said::Nothing) => {}
                 Err(error) => {
                     tracing::debug!(%error, "a message of the node cannot be read; asking for JSON");
                     self.foreign = true;
-                    self.lost();
+                    self.on_disconnect();
                 }
             }
         }
@@ -198,9 +198,9 @@ impl FeedClient {
         self.wanted = wanted;
         if self.wanted.from.is_some() {
             let known = self.place.epoch;
-            self.place = FeedPosition::of(&self.wanted);
+            self.place = FeedPosition::from_subscription(&self.wanted);
             self.place.epoch = self.place.epoch.or(known);
-            self.lost();
+            self.on_disconnect();
             return Ok(());
         }
         let Some(link) = &mut self.link else { return Ok(()) };
@@ -215,26 +215,26 @@ impl FeedClient {
         };
         if !matches!(timeout(self.silence, link.socket.send(frame)).await, Ok(Ok(()))) {
             // The next connection will request it.
-            self.lost();
+            self.on_disconnect();
         }
         Ok(())
     }
 
     /// Sends a ping to a silent node.
-    async fn ask(&mut self) {
+    async fn send_ping(&mut self) {
         let Some(link) = &mut self.link else { return };
         link.due = Instant::now() + self.silence / 2;
         link.asked = true;
         let asking = link.socket.send(Frame::ping(Bytes::new()));
         if !matches!(timeout_at(link.due, asking).await, Ok(Ok(()))) {
-            self.lost();
+            self.on_disconnect();
         }
     }
 
-    fn lost(&mut self) {
+    fn on_disconnect(&mut self) {
         if let Some(link) = self.link.take() {
             self.reconnects += 1;
-            self.backoff.lost(link.since.elapsed());
+            self.backoff.on_disconnect(link.since.elapsed());
         }
     }
 
@@ -242,27 +242,27 @@ impl FeedClient {
     /// request permanently.
     async fn connect(&mut self) -> Result<(), ClientError> {
         loop {
-            if let Some(until) = self.backoff.until() {
+            if let Some(until) = self.backoff.next_attempt_at() {
                 sleep_until(until).await;
             }
-            self.backoff.begin();
+            self.backoff.begin_attempt();
             match self.try_connect().await {
                 Ok((socket, place)) => {
                     if let Some((epoch, first)) = place {
-                        self.place.meet(epoch, first);
+                        self.place.on_connect(epoch, first);
                     }
                     let since = Instant::now();
                     let due = since + self.silence / 2;
                     self.link = Some(Link { socket: Box::new(socket), since, due, asked: false });
                     return Ok(());
                 }
-                Err(error @ ClientError::Refused { .. }) if !is_passing(&error) => {
+                Err(error @ ClientError::Refused { .. }) if !is_transient(&error) => {
                     return Err(error);
                 }
                 Err(error) if self.reconnects == 0 => return Err(error),
                 Err(error) => tracing::debug!(%error, "the node cannot be reached"),
             }
-            self.backoff.rest();
+            self.backoff.restart_delay();
         }
     }
 
@@ -294,7 +294,7 @@ impl FeedClient {
         }
         let at_most = CONNECT_TIMEOUT.min(self.silence);
         match timeout(at_most, builder.connect_on(io)).await {
-            Ok(Ok((socket, answer))) => Ok((socket, place_of(answer.headers()))),
+            Ok(Ok((socket, answer))) => Ok((socket, parse_start_position(answer.headers()))),
             Err(_) => {
                 Err(ClientError::Silent { authority, what: "answered", seconds: at_most.as_secs() })
             }
@@ -308,7 +308,8 @@ impl FeedClient {
                         Err(ClientError::Upgrade { authority, reason })
                     }
                     Ok(reply) => {
-                        Err(super::connection::refused(http::Method::GET, &path, reply).await)
+                        Err(super::connection::error_from_reply(http::Method::GET, &path, reply)
+                            .await)
                     }
                     Err(error) => Err(error),
                 }
@@ -339,9 +340,9 @@ impl FeedClient {
         if query.is_empty() { "/events".to_owned() } else { format!("/events?{}", query.join("&")) }
     }
 
-    fn understand(&mut self, frame: &Frame) -> Result<Said, CodecError> {
+    fn handle_frame(&mut self, frame: &Frame) -> Result<Said, CodecError> {
         if frame.is_text() {
-            return Ok(self.understand_text(frame.as_payload()).unwrap_or(Said::Nothing));
+            return Ok(self.handle_text(frame.as_payload()).unwrap_or(Said::Nothing));
         }
         if !frame.is_binary() {
             return Ok(Said::Nothing);
@@ -355,15 +356,15 @@ impl FeedClient {
         }
         let payload = if header.flags.has(Flags::ZSTD) {
             // The caller may keep the message, so the buffer must not be larger than needed.
-            let len = plain_len(&message[HEADER_BYTES..]).unwrap_or(MAX_PLAIN_BYTES);
-            let mut plain = self.pool.acquire(len.clamp(1, MAX_PLAIN_BYTES))?;
+            let len = plain_len(&message[HEADER_BYTES..]).unwrap_or(MAX_DECOMPRESSED_BYTES);
+            let mut plain = self.pool.acquire(len.clamp(1, MAX_DECOMPRESSED_BYTES))?;
             EVENTS.decompress(&message[HEADER_BYTES..], &mut plain)?;
             plain.freeze()
         } else {
             message.slice(HEADER_BYTES..)
         };
         if header.type_id == type_id(Hello::NAME) {
-            self.meet(&header, &payload)?;
+            self.handle_hello(&header, &payload)?;
             return Ok(Said::Nothing);
         }
         let message =
@@ -375,12 +376,12 @@ impl FeedClient {
                 self.place.skip(gap.to.to_native(), restarted);
                 true
             }
-            _ => self.place.see(header.offset, header.flags.has(Flags::URGENT)),
+            _ => self.place.record_event(header.offset, header.flags.has(Flags::URGENT)),
         };
         Ok(if new { Said::Message(message) } else { Said::Nothing })
     }
 
-    fn understand_text(&mut self, text: &[u8]) -> Option<Said> {
+    fn handle_text(&mut self, text: &[u8]) -> Option<Said> {
         let value: serde_json::Value = JsonCodec.decode(text).ok()?;
         if let Some(reason) = value["subscribed"]["error"].as_str() {
             return Some(Said::Refused(reason.to_owned()));
@@ -395,14 +396,14 @@ impl FeedClient {
                 self.place.skip(offset, value["reason"] == "restarted");
                 true
             }
-            _ => self.place.see(offset, value["urgent"].as_bool() == Some(true)),
+            _ => self.place.record_event(offset, value["urgent"].as_bool() == Some(true)),
         };
         Some(if new { Said::Message(FeedMessage(MessageForm::Text(value))) } else { Said::Nothing })
     }
 
     /// Handles the node's `Hello` message and updates the feed position. Fails if the node's message layouts differ from this build's,
     /// which rkyv's validation alone cannot always detect.
-    fn meet(&mut self, header: &Header, payload: &[u8]) -> Result<(), CodecError> {
+    fn handle_hello(&mut self, header: &Header, payload: &[u8]) -> Result<(), CodecError> {
         let hello = self.registry.check(header, payload)?.view::<Hello>()?;
         for theirs in hello.types.iter() {
             let Some(ours) = self.registry.get_type_info(&theirs.name) else { continue };
@@ -416,18 +417,18 @@ impl FeedClient {
                 });
             }
         }
-        self.place.meet(hello.epoch.to_native(), hello.head.to_native());
+        self.place.on_connect(hello.epoch.to_native(), hello.head.to_native());
         Ok(())
     }
 }
 
 /// Parses the feed's start position (epoch and first offset) from the headers of the WebSocket upgrade response.
-fn place_of(headers: &http::HeaderMap) -> Option<(u64, u64)> {
+fn parse_start_position(headers: &http::HeaderMap) -> Option<(u64, u64)> {
     let (epoch, seen) = headers.get("last-event-id")?.to_str().ok()?.split_once('-')?;
     Some((epoch.parse().ok()?, seen.parse::<u64>().ok()?.checked_add(1)?))
 }
 
 /// Whether `error` is temporary, so that connecting again may succeed.
-fn is_passing(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { status, .. } if status.is_server_error() || status.as_u16() == 429)
 }

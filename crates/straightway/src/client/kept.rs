@@ -5,11 +5,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 
-use super::connection::{Client, ClientError, SILENCE, detail_of, heard};
+use super::connection::{Client, ClientError, READ_TIMEOUT, detail_of, with_timeout};
 use crate::boxed;
 
 /// Maximum number of bytes retained from the body of an error response.
-const WORDS: usize = 4096;
+const MAX_ERROR_BODY_BYTES: usize = 4096;
 
 /// A reusable connection to a node. It cannot be used after an error.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl Kept {
         if let Some(bearer) = bearer {
             request.headers_mut().insert(header::AUTHORIZATION, bearer.clone());
         }
-        heard(authority, "answered", SILENCE, async {
+        with_timeout(authority, "answered", READ_TIMEOUT, async {
             sender.ready().await.map_err(broken)?;
             let (head, mut body) = sender.send_request(request).await.map_err(broken)?.into_parts();
             let mut words = Vec::new();
@@ -77,7 +77,7 @@ impl Kept {
                 let Ok(data) = frame.map_err(broken)?.into_data() else { continue };
                 bytes += data.len() as u64;
                 if !head.status.is_success() {
-                    let room = WORDS - words.len();
+                    let room = MAX_ERROR_BODY_BYTES - words.len();
                     words.extend_from_slice(&data[..data.len().min(room)]);
                 }
             }

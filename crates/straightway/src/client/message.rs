@@ -74,12 +74,12 @@ impl FeedMessage {
         };
         let (mut body, kind) = match self.view()? {
             FeedView::Stats(_) => {
-                (value(&Codec::<Stats>::decode(&RkyvCodec, payload)?), Some(Kind::Stats))
+                (to_json_value(&Codec::<Stats>::decode(&RkyvCodec, payload)?), Some(Kind::Stats))
             }
             FeedView::Gap(_) => {
-                (value(&Codec::<Gap>::decode(&RkyvCodec, payload)?), Some(Kind::Gap))
+                (to_json_value(&Codec::<Gap>::decode(&RkyvCodec, payload)?), Some(Kind::Gap))
             }
-            _ => (value(&Codec::<Event>::decode(&RkyvCodec, payload)?), None),
+            _ => (to_json_value(&Codec::<Event>::decode(&RkyvCodec, payload)?), None),
         };
         if let serde_json::Value::Object(fields) = &mut body {
             if kind.is_none() && header.flags.has(Flags::URGENT) {
@@ -97,7 +97,7 @@ impl FeedMessage {
     }
 }
 
-fn value(of: &impl serde::Serialize) -> serde_json::Value {
+fn to_json_value(of: &impl serde::Serialize) -> serde_json::Value {
     serde_json::to_value(of).unwrap_or_default()
 }
 

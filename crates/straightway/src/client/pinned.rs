@@ -11,7 +11,7 @@ use rustls_platform_verifier::Verifier;
 use crate::config::pem;
 
 /// Builds a TLS configuration that accepts a server if it has the private key of a certificate in `file`, or if the system trusts it.
-pub(super) fn pinned(file: &Path) -> Result<ClientConfig, String> {
+pub(super) fn pinned_tls_config(file: &Path) -> Result<ClientConfig, String> {
     let chain = pem::chain(file).map_err(|error| format!("{}: {error}", file.display()))?;
     let provider = Arc::new(ring::default_provider());
     let verifier = Pinned { chain, algorithms: provider.signature_verification_algorithms };

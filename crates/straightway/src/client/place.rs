@@ -6,11 +6,11 @@ use straightway_codec::event::Subscribe;
 use tokio::time::Instant;
 
 /// Upper bound of the first reconnect delay. The bound doubles with each attempt.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Upper bound of any reconnect delay.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// A connection that lasts this long counts as stable and resets the reconnect backoff.
-const GOOD_AFTER: Duration = Duration::from_mins(1);
+const STABLE_CONNECTION_AGE: Duration = Duration::from_mins(1);
 
 /// The position of a subscriber in the stream.
 #[derive(Debug, Default)]
@@ -24,12 +24,12 @@ pub(super) struct FeedPosition {
 
 impl FeedPosition {
     /// Returns the start position that `wanted` requests.
-    pub(super) fn of(wanted: &Subscribe) -> Self {
+    pub(super) fn from_subscription(wanted: &Subscribe) -> Self {
         Self { epoch: wanted.epoch, next: wanted.from, ahead: BTreeSet::new() }
     }
 
     /// Records an event. Returns whether it is new.
-    pub(super) fn see(&mut self, offset: u64, urgent: bool) -> bool {
+    pub(super) fn record_event(&mut self, offset: u64, urgent: bool) -> bool {
         let seen = self.next.is_some_and(|next| offset < next) || self.ahead.contains(&offset);
         if !urgent {
             self.advance(offset.saturating_add(1));
@@ -53,7 +53,7 @@ impl FeedPosition {
 
     /// Updates the position after connecting. `epoch` identifies the current run of the node's feed, and `first` is the offset to start at
     /// if there is no position yet.
-    pub(super) fn meet(&mut self, epoch: u64, first: u64) {
+    pub(super) fn on_connect(&mut self, epoch: u64, first: u64) {
         if self.epoch.is_some_and(|known| known != epoch) {
             // The node will report a gap. If the connection breaks before that, the next one starts at the beginning of this
             // epoch.
@@ -74,35 +74,36 @@ pub(super) struct Backoff {
 
 impl Backoff {
     /// Returns the earliest time for the next connection attempt, or `None` before the first attempt.
-    pub(super) fn until(&self) -> Option<Instant> {
+    pub(super) fn next_attempt_at(&self) -> Option<Instant> {
         self.next
     }
 
     /// Counts a new connection attempt, and schedules the next one.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn begin_attempt(&mut self) {
         self.attempts = self.attempts.saturating_add(1);
-        self.rest();
+        self.restart_delay();
     }
 
     /// Restarts the reconnect delay from now.
-    pub(super) fn rest(&mut self) {
-        self.next = Some(Instant::now() + pause(self.attempts.max(1)));
+    pub(super) fn restart_delay(&mut self) {
+        self.next = Some(Instant::now() + jittered_delay(self.attempts.max(1)));
     }
 
     /// Starts the reconnect delay after losing a connection that was open for `lasted`. There is a delay even after a stable connection,
     /// because all subscribers of a restarted node would otherwise reconnect at once.
-    pub(super) fn lost(&mut self, lasted: Duration) {
-        if lasted > GOOD_AFTER {
+    pub(super) fn on_disconnect(&mut self, lasted: Duration) {
+        if lasted > STABLE_CONNECTION_AGE {
             self.attempts = 1;
         }
-        self.rest();
+        self.restart_delay();
     }
 }
 
 /// Returns a random reconnect delay whose upper bound grows exponentially with `attempt`. The jitter keeps the subscribers of a restarted
 /// node from reconnecting simultaneously.
-fn pause(attempt: u32) -> Duration {
-    let max_pause = FIRST_PAUSE.saturating_mul(1 << (attempt - 1).min(10)).min(LONGEST_PAUSE);
+fn jittered_delay(attempt: u32) -> Duration {
+    let max_pause =
+        INITIAL_RETRY_DELAY.saturating_mul(1 << (attempt - 1).min(10)).min(MAX_RETRY_DELAY);
     let mut random = [0; 4];
     // Without random numbers, use the longest pause.
     if getrandom::fill(&mut random).is_err() {
@@ -118,48 +119,52 @@ mod tests {
     #[test]
     fn each_event_is_new_once_whatever_overtook_it() {
         let mut place = FeedPosition { next: Some(10), ..FeedPosition::default() };
-        assert!(place.see(10, false) && !place.see(10, false) && !place.see(3, false));
-        assert!(place.see(20, true), "ahead of others");
-        assert!(place.see(11, false) && place.next == Some(12), "which are still missing");
-        assert!(!place.see(20, true) && !place.see(20, false), "in its turn");
+        assert!(
+            place.record_event(10, false)
+                && !place.record_event(10, false)
+                && !place.record_event(3, false)
+        );
+        assert!(place.record_event(20, true), "ahead of others");
+        assert!(place.record_event(11, false) && place.next == Some(12), "which are still missing");
+        assert!(!place.record_event(20, true) && !place.record_event(20, false), "in its turn");
         assert_eq!((place.next, place.ahead.len()), (Some(21), 0));
     }
 
     #[test]
     fn offsets_of_another_epoch_are_new_again() {
         let mut place = FeedPosition::default();
-        place.meet(1, 10);
+        place.on_connect(1, 10);
         assert_eq!(place.next, Some(10), "nothing is missed before the first event");
-        assert!(place.see(12, true));
-        place.meet(2, 40);
+        assert!(place.record_event(12, true));
+        place.on_connect(2, 40);
         assert_eq!((place.epoch, place.next), (Some(2), Some(0)), "until the gap has come");
         place.skip(12, true);
-        assert!(place.see(12, false));
+        assert!(place.record_event(12, false));
         // Without an epoch to compare, only the gap shows the restart.
         let mut place = FeedPosition { next: Some(10), ..FeedPosition::default() };
-        assert!(place.see(12, true));
+        assert!(place.record_event(12, true));
         place.skip(1, true);
-        assert!(place.see(12, false), "another event than the one that overtook");
-        assert!(place.see(30, true));
+        assert!(place.record_event(12, false), "another event than the one that overtook");
+        assert!(place.record_event(30, true));
         place.skip(20, false);
-        assert!(!place.see(30, false), "the same");
+        assert!(!place.record_event(30, false), "the same");
     }
 
     #[test]
     fn pauses_grow_and_end_somewhere_and_are_never_left_out() {
         for attempt in 1..50 {
-            assert!(pause(attempt) <= LONGEST_PAUSE);
+            assert!(jittered_delay(attempt) <= MAX_RETRY_DELAY);
         }
-        assert!(pause(1) <= FIRST_PAUSE);
+        assert!(jittered_delay(1) <= INITIAL_RETRY_DELAY);
         let mut backoff = Backoff::default();
-        assert_eq!(backoff.until(), None, "the first attempt is made at once");
+        assert_eq!(backoff.next_attempt_at(), None, "the first attempt is made at once");
         for _ in 0..20 {
-            backoff.begin();
+            backoff.begin_attempt();
         }
-        backoff.lost(Duration::from_secs(1));
+        backoff.on_disconnect(Duration::from_secs(1));
         assert_eq!(backoff.attempts, 20);
-        backoff.lost(2 * GOOD_AFTER);
+        backoff.on_disconnect(2 * STABLE_CONNECTION_AGE);
         assert_eq!(backoff.attempts, 1, "it begins again");
-        assert!(backoff.until().is_some(), "with a pause");
+        assert!(backoff.next_attempt_at().is_some(), "with a pause");
     }
 }

@@ -14,7 +14,7 @@ use straightway_proxy::extent::is_part;
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
-use crate::client::connection::{Client, ClientError, Reply, refused, streamed};
+use crate::client::connection::{Client, ClientError, Reply, body_from_stream, error_from_reply};
 use crate::http::cache_status::{HIT, MEMBER_HIT, MISS};
 
 /// Reports the progress of a transfer.
@@ -52,7 +52,7 @@ pub const STANDARD_OUTPUT: &str = "standard output";
 const PIECE_BYTES: usize = 256 * 1024;
 /// Maximum number of consecutive attempts to resume without receiving a byte.
 const MAX_RETRIES: u32 = 5;
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Stores a file.
 pub async fn put_file(
@@ -80,7 +80,7 @@ pub async fn digest_of_file(path: &Path) -> Result<String, ClientError> {
     let failed = |source| ClientError::File { act: "reading", path: path.to_path_buf(), source };
     let mut file = File::open(path).await.map_err(failed)?;
     let mut hash = Sha256::new();
-    hash_what_is_there(&mut file, &mut hash).await.map_err(failed)?;
+    hash_existing_bytes(&mut file, &mut hash).await.map_err(failed)?;
     Ok(HEXLOWER.encode(&hash.finalize()))
 }
 
@@ -102,7 +102,7 @@ async fn put(
     options: &PutOptions,
     progress: Arc<dyn Progress>,
 ) -> Result<Fetched, ClientError> {
-    let mut headers = describe(options)?;
+    let mut headers = build_put_headers(options)?;
     if let Some(len) = len {
         progress.total(len);
         headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
@@ -127,7 +127,13 @@ async fn put(
         },
     );
     let reply = client
-        .expect_success(Method::PUT, key, &Client::key_path(key), headers, Some(streamed(pieces)))
+        .expect_success(
+            Method::PUT,
+            key,
+            &Client::key_path(key),
+            headers,
+            Some(body_from_stream(pieces)),
+        )
         .await?;
     let (sha256, bytes) = {
         let mut hash = hash.lock().unwrap_or_else(PoisonError::into_inner);
@@ -145,7 +151,7 @@ async fn put(
     }
 }
 
-fn describe(options: &PutOptions) -> Result<HeaderMap, ClientError> {
+fn build_put_headers(options: &PutOptions) -> Result<HeaderMap, ClientError> {
     let mut headers = HeaderMap::new();
     let mut insert = |name: header::HeaderName, what, value: String| {
         let value = HeaderValue::try_from(value).map_err(|_| ClientError::Header { what })?;
@@ -210,12 +216,12 @@ pub(crate) async fn download_to_file(
         return download_to_writer(client, key, file, progress).await;
     }
     let mut file =
-        open_alone(&part).await.map_err(failed("locking (does another get write it?)", &part))?;
+        open_locked(&part).await.map_err(failed("locking (does another get write it?)", &part))?;
     let mut hash = Sha256::new();
-    let known = read_note(&note, key).await;
+    let known = read_resume_state(&note, key).await;
     let have = match &known {
         Some(_) => {
-            hash_what_is_there(&mut file, &mut hash).await.map_err(failed("reading", &part))?
+            hash_existing_bytes(&mut file, &mut hash).await.map_err(failed("reading", &part))?
         }
         None => 0,
     };
@@ -240,7 +246,7 @@ pub(crate) async fn download_to_file(
 }
 
 /// Creates or opens a file and locks it. Fails if another process holds the lock.
-async fn open_alone(path: &Path) -> std::io::Result<File> {
+async fn open_locked(path: &Path) -> std::io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path).await?;
@@ -361,10 +367,10 @@ async fn fetch(
 ) -> Result<(Fetched, bool), ClientError> {
     let mut received = Received { have, resumed: have, hash };
     let mut retries = 0;
-    let mut pause = FIRST_PAUSE;
+    let mut pause = INITIAL_RETRY_DELAY;
     loop {
         let before = received.have;
-        let outcome = attempt(client, key, sink, &mut received, &mut known, progress).await;
+        let outcome = fetch_remaining(client, key, sink, &mut received, &mut known, progress).await;
         match outcome {
             Ok(()) => break,
             Err(
@@ -398,7 +404,7 @@ async fn fetch(
 }
 
 /// Sends one request for the bytes that the download still lacks.
-async fn attempt(
+async fn fetch_remaining(
     client: &Client,
     key: &str,
     sink: &mut impl Sink,
@@ -413,7 +419,7 @@ async fn attempt(
         // All bytes are there, but the object may have been replaced or removed since.
         let reply = client.send(Method::HEAD, &target, HeaderMap::new(), None).await?;
         if !reply.status.is_success() {
-            return Err(refused(Method::HEAD, key, reply).await);
+            return Err(error_from_reply(Method::HEAD, key, reply).await);
         }
         if reply.header(header::ETAG) == Some(&complete.etag) {
             return Ok(());
@@ -433,10 +439,9 @@ async fn attempt(
     match reply.status {
         StatusCode::PARTIAL_CONTENT if has_range => {
             // An origin may ignore `If-Range`, and no digest would show that.
-            if known
-                .as_ref()
-                .is_some_and(|known| known.is_of_origin && !is_rest(&reply, known, *have))
-            {
+            if known.as_ref().is_some_and(|known| {
+                known.is_of_origin && !is_remaining_range(&reply, known, *have)
+            }) {
                 let what = "the object changed while it was being fetched";
                 return Err(ClientError::Digest { key: key.to_owned(), what });
             }
@@ -446,7 +451,7 @@ async fn attempt(
             return Err(ClientError::Answer { reason });
         }
         StatusCode::OK | StatusCode::PARTIAL_CONTENT => {
-            let partial = identity(&reply, key)?;
+            let partial = partial_from_reply(&reply, key)?;
             let restart = *have > 0;
             *have = 0;
             *resumed = 0;
@@ -454,7 +459,7 @@ async fn attempt(
             sink.identify(&partial, restart).await?;
             *known = Some(partial);
         }
-        _ => return Err(refused(Method::GET, key, reply).await),
+        _ => return Err(error_from_reply(Method::GET, key, reply).await),
     }
     progress.total(known.as_ref().map_or(0, |known| known.total));
     while let Some(piece) = reply.chunk().await {
@@ -468,13 +473,13 @@ async fn attempt(
 }
 
 /// Whether the 206 response `reply` is for the object version `known` and covers exactly the bytes from offset `have` to the end.
-fn is_rest(reply: &Reply, known: &Partial, have: u64) -> bool {
+fn is_remaining_range(reply: &Reply, known: &Partial, have: u64) -> bool {
     let range = format!("bytes {have}-{}/{}", known.total.saturating_sub(1), known.total);
     reply.header(header::ETAG) == Some(known.etag.as_str())
         && reply.header(header::CONTENT_RANGE) == Some(range.as_str())
 }
 
-fn identity(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
+fn partial_from_reply(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
     let key = key.to_owned();
     let etag = reply.header(header::ETAG);
     let total: Option<u64> = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
@@ -492,12 +497,12 @@ fn identity(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
     Ok(Partial { key, etag: etag.to_owned(), total, is_of_origin: false })
 }
 
-async fn read_note(note: &Path, key: &str) -> Option<Partial> {
+async fn read_resume_state(note: &Path, key: &str) -> Option<Partial> {
     let text = tokio::fs::read(note).await.ok()?;
     serde_json::from_slice::<Partial>(&text).ok().filter(|partial| partial.key == key)
 }
 
-async fn hash_what_is_there(file: &mut File, hash: &mut Sha256) -> std::io::Result<u64> {
+async fn hash_existing_bytes(file: &mut File, hash: &mut Sha256) -> std::io::Result<u64> {
     let mut buffer = vec![0; PIECE_BYTES];
     let mut total = 0;
     loop {

@@ -11,7 +11,7 @@ use straightway_proxy::ListedVerifier;
 use crate::config::pem;
 
 /// Builds a TLS configuration that trusts the certificates in `ca_file`, or the system's root certificates if `ca_file` is `None`.
-pub(super) fn trust(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
+pub(super) fn build_tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()

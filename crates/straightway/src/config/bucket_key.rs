@@ -3,19 +3,21 @@ use serde_json::Value;
 use straightway_proxy::key_flaw;
 use straightway_proxy::route::BucketKey;
 
-use super::secret_text::{Credentials, behind, has_stray_quote, is_placeholder, unquoted};
+use super::secret_text::{
+    Credentials, has_stray_quote, is_placeholder, strip_prefix_ignore_case, unquoted,
+};
 
-const NO_KEY: &str = "holds no key of a bucket; write KEY_ID:SECRET in it, or use a profile, variables, CSV or JSON as AWS gives them";
-const SEVERAL: &str = "holds several keys or profiles; keep one, or leave credentials_file out and set AWS_SHARED_CREDENTIALS_FILE and AWS_PROFILE";
-const INDIRECT: &str = "names a role, a program or SSO, which the node does not use; write the output of `aws configure export-credentials` into it";
-const STRAY: &str = "has a placeholder, a comment or other text beside a value; put each value on a line of its own";
+const NO_KEY_ERROR: &str = "holds no key of a bucket; write KEY_ID:SECRET in it, or use a profile, variables, CSV or JSON as AWS gives them";
+const SEVERAL_KEYS_ERROR: &str = "holds several keys or profiles; keep one, or leave credentials_file out and set AWS_SHARED_CREDENTIALS_FILE and AWS_PROFILE";
+const INDIRECT_KEY_ERROR: &str = "names a role, a program or SSO, which the node does not use; write the output of `aws configure export-credentials` into it";
+const STRAY_TEXT_ERROR: &str = "has a placeholder, a comment or other text beside a value; put each value on a line of its own";
 
 /// Parses an S3 credentials file. `sends_token` is true if the route already adds a session token header.
 ///
 /// # Errors
 /// Returns a message to be printed after the file's name.
 pub(super) fn read(text: &str, sends_token: bool) -> Result<BucketKey, String> {
-    let KeyParts { id, secret, token } = KeyParts::of(text.trim())?;
+    let KeyParts { id, secret, token } = KeyParts::parse(text.trim())?;
     let id = id.unwrap_or_default();
     let secret = secret.unwrap_or_default();
     match key_flaw(&id, &secret, sends_token || token.is_some()) {
@@ -32,11 +34,11 @@ struct KeyParts {
 }
 
 impl KeyParts {
-    fn of(text: &str) -> Result<Self, &'static str> {
+    fn parse(text: &str) -> Result<Self, &'static str> {
         let lines = text.split(['\r', '\n']).map(str::trim);
         let lines: Vec<_> =
             lines.filter(|line| !line.is_empty() && !line.starts_with(['#', ';'])).collect();
-        let is_id = |name: &str| plain_name(name) == "accesskeyid";
+        let is_id = |name: &str| normalize_name(name) == "accesskeyid";
         let mut parts = Self::default();
         if text.starts_with('{') {
             let json =
@@ -51,11 +53,11 @@ impl KeyParts {
         } else if let [names, rows @ ..] = &lines[..]
             && names.split([',', ';']).any(is_id)
         {
-            parts.add_table(names, rows)?;
+            parts.add_csv(names, rows)?;
         } else {
             parts.add_assignments(&lines)?;
         }
-        if parts.id.is_none() && parts.secret.is_none() { Err(NO_KEY) } else { Ok(parts) }
+        if parts.id.is_none() && parts.secret.is_none() { Err(NO_KEY_ERROR) } else { Ok(parts) }
     }
 
     /// Collects S3 credential fields from a JSON object and its nested objects. The JSON parser's depth limit bounds the recursion.
@@ -68,7 +70,7 @@ impl KeyParts {
 
     /// Collects S3 credential fields from a CSV file of the AWS console. Also accepts semicolons, which Excel uses as separators in some
     /// locales.
-    fn add_table(&mut self, names: &str, rows: &[&str]) -> Result<(), &'static str> {
+    fn add_csv(&mut self, names: &str, rows: &[&str]) -> Result<(), &'static str> {
         let separator = if names.contains(',') { ',' } else { ';' };
         rows.iter().try_for_each(|row| {
             if row.matches(separator).count() != names.matches(separator).count() {
@@ -84,11 +86,12 @@ impl KeyParts {
     /// Collects S3 credential fields from an AWS profile or from shell variable assignments.
     fn add_assignments(&mut self, lines: &[&str]) -> Result<(), &'static str> {
         if lines.iter().filter(|line| line.starts_with('[')).count() > 1 {
-            return Err(SEVERAL);
+            return Err(SEVERAL_KEYS_ERROR);
         }
         for line in lines {
-            let command =
-                ["export ", "set ", "$env:"].into_iter().find_map(|start| behind(line, start));
+            let command = ["export ", "set ", "$env:"]
+                .into_iter()
+                .find_map(|start| strip_prefix_ignore_case(line, start));
             if let Some((name, value)) = unquoted(command.unwrap_or(line)).split_once(['=', ':']) {
                 self.add(name, unquoted(value))?;
             }
@@ -98,27 +101,36 @@ impl KeyParts {
 
     /// Sets the credential field called `name`. Ignores unrelated names, such as `region`.
     fn add(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
-        let part = match &*plain_name(name) {
+        let part = match &*normalize_name(name) {
             _ if value.is_empty() => return Ok(()),
             "accesskeyid" | "accesskey" => &mut self.id,
             "secretaccesskey" | "secretkey" => &mut self.secret,
             "sessiontoken" | "securitytoken" | "token" => &mut self.token,
-            "rolearn" | "credentialprocess" | "ssosession" | "ssostarturl" => return Err(INDIRECT),
+            "rolearn" | "credentialprocess" | "ssosession" | "ssostarturl" => {
+                return Err(INDIRECT_KEY_ERROR);
+            }
             _ => return Ok(()),
         };
         let is_word =
             value.bytes().all(|byte| byte.is_ascii_graphic()) && !value.ends_with([',', ';']);
         if !is_word || is_placeholder(value) || has_stray_quote(value) {
-            return Err(STRAY);
+            return Err(STRAY_TEXT_ERROR);
         }
-        if part.get_or_insert_with(|| value.to_owned()) == value { Ok(()) } else { Err(SEVERAL) }
+        if part.get_or_insert_with(|| value.to_owned()) == value {
+            Ok(())
+        } else {
+            Err(SEVERAL_KEYS_ERROR)
+        }
     }
 }
 
 /// Normalizes a field name, so that `aws_access_key_id`, `AccessKeyId` and `Access key ID` compare equal.
-fn plain_name(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     let name = unquoted(name);
-    behind(name, "aws").unwrap_or(name).replace([' ', '_'], "").to_ascii_lowercase()
+    strip_prefix_ignore_case(name, "aws")
+        .unwrap_or(name)
+        .replace([' ', '_'], "")
+        .to_ascii_lowercase()
 }
 
 #[cfg(test)]

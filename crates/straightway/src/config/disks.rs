@@ -3,33 +3,33 @@ use std::path::Path;
 
 use super::settings::DiskSettings;
 use super::units::size;
-use super::values::path;
+use super::values::parse_path;
 
 /// Separates the disks when the `cache` setting is held as a single string. It is not a comma, because paths may contain commas.
 pub(super) const SEPARATOR: &str = "\n";
 
 /// Reads lines of `FILE` or `FILE=SIZE`. Returns at least one disk.
-pub(super) fn disks(text: &str) -> Result<Vec<DiskSettings>, String> {
+pub(super) fn parse_disks(text: &str) -> Result<Vec<DiskSettings>, String> {
     let mut all: Vec<DiskSettings> = Vec::new();
-    for disk in text.split(SEPARATOR).filter(|line| !line.trim().is_empty()).map(disk) {
+    for disk in text.split(SEPARATOR).filter(|line| !line.trim().is_empty()).map(parse_disk) {
         if all.iter().any(|other| is_same(&other.path, &disk.path)) {
             return Err(format!("{} is named twice; name each disk once", disk.path.display()));
         }
         all.push(disk);
     }
     if all.is_empty() || Path::new(text).exists() {
-        all = vec![DiskSettings { path: path(text), size: None }];
+        all = vec![DiskSettings { path: parse_path(text), size: None }];
     }
     Ok(all)
 }
 
 /// Parses `FILE` or `FILE=SIZE`. The whole line is the path if the size has no unit, or if a file of that name exists.
-fn disk(line: &str) -> DiskSettings {
-    let whole = path(line);
+fn parse_disk(line: &str) -> DiskSettings {
+    let whole = parse_path(line);
     let sized = line.rsplit_once('=').filter(|(file, bytes)| {
         !file.is_empty() && bytes.contains(char::is_alphabetic) && !whole.exists()
     });
-    match sized.and_then(|(file, bytes)| Some((path(file), size(bytes).ok()?))) {
+    match sized.and_then(|(file, bytes)| Some((parse_path(file), size(bytes).ok()?))) {
         Some((path, size)) => DiskSettings { path, size: Some(size) },
         None => DiskSettings { path: whole, size: None },
     }
@@ -49,10 +49,10 @@ mod tests {
 
     #[test]
     fn each_line_is_a_disk_with_or_without_a_size() {
-        let read = disks("a,b\nc=2MiB\r\nd=1\ne=f\n").expect("disks");
+        let read = parse_disks("a,b\nc=2MiB\r\nd=1\ne=f\n").expect("disks");
         let read: Vec<_> = read.iter().map(|disk| (disk.path.to_str(), disk.size)).collect();
         let expected = [("a,b", None), ("c", Some(2 << 20)), ("d=1", None), ("e=f", None)];
         assert_eq!(read, expected.map(|(path, size)| (Some(path), size)));
-        assert!(disks("a\n./a=1GiB").is_err_and(|why| why.contains("twice")));
+        assert!(parse_disks("a\n./a=1GiB").is_err_and(|why| why.contains("twice")));
     }
 }

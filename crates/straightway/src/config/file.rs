@@ -17,7 +17,7 @@ use super::options::{
     self, ConfigError, DEFAULT_FILE, MoreOptions, RouteOptions, ServeOptions, TokenOptions,
 };
 use super::settings::{OriginAddress, PathPrefix, RouteSettings};
-use super::values::yes_or_no;
+use super::values::parse_bool;
 
 mod findings;
 mod keys;
@@ -59,7 +59,7 @@ impl ConfigFile {
 
     /// Returns `self`, or fails if the file has errors. Invalid values of individual settings are tolerated, because a flag or environment
     /// variable may still override them.
-    pub(super) fn usable(self) -> Result<Self, ConfigError> {
+    pub(super) fn ensure_usable(self) -> Result<Self, ConfigError> {
         let errors =
             self.findings.iter().filter(|finding| !finding.is_warning && finding.setting.is_none());
         let messages: Vec<String> = errors.map(ToString::to_string).collect();
@@ -70,7 +70,7 @@ impl ConfigFile {
     }
 
     /// Drops the errors and warnings about the settings in `replaced`, which flags or environment variables override.
-    pub(crate) fn forgive(&mut self, replaced: &toml::Table) {
+    pub(crate) fn drop_overridden_findings(&mut self, replaced: &toml::Table) {
         let is_replaced = |finding: &ConfigFinding| {
             finding.setting.as_ref().is_some_and(|name| replaced.contains_key(name))
         };
@@ -95,7 +95,7 @@ impl ConfigFile {
     }
 
     /// Combines all errors in the file into one error, chained as sources. Returns `None` if there are no errors.
-    pub(crate) fn refusal(&self) -> Option<ConfigError> {
+    pub(crate) fn combined_error(&self) -> Option<ConfigError> {
         let errors = self.findings.iter().rev().filter(|finding| !finding.is_warning);
         let first = errors.fold(None, |next, finding| {
             Some(Box::new(Fault { message: format!("{}:{finding}", self.path.display()), next }))
@@ -123,36 +123,37 @@ impl ConfigFile {
                 }
                 _ => error.message(),
             };
-            found.wrong(&at, message);
+            found.add_error(&at, message);
         }
         let mut file = Self::default();
         if errors.is_empty() {
-            file.take(table.get_ref(), &mut found);
+            file.load_table(table.get_ref(), &mut found);
         }
         file.findings = found.finish();
         file
     }
 
-    fn note_places(
+    fn record_positions(
         &mut self,
         name: &str,
         value: &Spanned<DeValue<'_>>,
         found: &ConfigFindings<'_>,
     ) {
-        self.places.insert(name.to_owned(), found.place(value.span().start));
+        self.places.insert(name.to_owned(), found.line_and_column(value.span().start));
         let items = value.get_ref().as_array().into_iter().flatten();
         for (key, inner) in items.filter_map(|item| item.get_ref().as_table()).flatten() {
             if let Some(file) = inner.get_ref().as_str().filter(|_| key.get_ref().ends_with("file"))
             {
-                self.places.insert(format!("{name} {file}"), found.place(inner.span().start));
+                self.places
+                    .insert(format!("{name} {file}"), found.line_and_column(inner.span().start));
             }
         }
     }
 
-    fn take(&mut self, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
+    fn load_table(&mut self, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
         let known = options::keys();
         let says_yes = |value: &Spanned<DeValue<'_>>| {
-            text(value.get_ref()).is_some_and(|text| yes_or_no(&text) == Ok(true))
+            scalar_to_string(value.get_ref()).is_some_and(|text| parse_bool(&text) == Ok(true))
         };
         let is_member = table.contains_key("join")
             || table.contains_key("cluster_peers")
@@ -163,7 +164,7 @@ impl ConfigFile {
         let mut tokens = Vec::new();
         for (key, value) in table {
             let name: &str = key.get_ref();
-            self.note_places(name, value, found);
+            self.record_positions(name, value, found);
             match name {
                 "route" => {
                     let read = read_tables(key, value, found, |table, at, found| {
@@ -181,10 +182,10 @@ impl ConfigFile {
                         read.map(|(at, typed, token)| (at, TokenOptions::new(typed, token))),
                     );
                 }
-                "routes" => found.wrong(&key.span(), "write [[route]] above each route"),
-                "tokens" => found.wrong(&key.span(), "write [[token]] above each token"),
+                "routes" => found.add_error(&key.span(), "write [[route]] above each route"),
+                "tokens" => found.add_error(&key.span(), "write [[token]] above each token"),
                 _ if !known.contains(&name) => {
-                    found.wrong(&key.span(), keys::unknown(name, &known));
+                    found.add_error(&key.span(), keys::unknown_key_message(name, &known));
                 }
                 _ if MoreOptions::ALL.iter().any(|setting| setting.key == name) => {
                     read_option(name, value, &mut more, found, |more: MoreOptions| {
@@ -214,24 +215,24 @@ impl ConfigFile {
             && let Some((other, _)) =
                 table.iter().find(|(other, _)| message.contains(&**other.get_ref()))
         {
-            found.wrong_setting(&other.span(), key, format!("{key} {message}"));
+            found.add_setting_error(&other.span(), key, format!("{key} {message}"));
         }
         if let (Some(why), Some((key, _))) =
-            (self.more.idle_host_header(), table.get_key_value("host_header"))
+            (self.more.host_header_warning(), table.get_key_value("host_header"))
         {
-            found.doubtful(&key.span(), format!("host_header {why}"));
+            found.add_warning(&key.span(), format!("host_header {why}"));
             // The origin may come from a flag.
-            found.belong(&key.span(), "origin");
+            found.attribute_to_setting(&key.span(), "origin");
         }
         let more = self.more.settings().unwrap_or_default();
         for (at, token) in &tokens {
             if token.settings().is_needless(&more.private) {
-                found.doubtful(at, "this token allows nothing, because reading its paths needs no token; add them to private, such as private = \"/\"");
-                found.belong(at, "private");
+                found.add_warning(at, "this token allows nothing, because reading its paths needs no token; add them to private, such as private = \"/\"");
+                found.attribute_to_setting(at, "private");
             }
         }
         for (at, route) in routes.iter().filter(|_| more.allow_clients.is_empty()) {
-            note_open_credentials(route.settings(), &more.private, at, found);
+            warn_of_open_credentials(route.settings(), &more.private, at, found);
         }
         let last = more.routes;
         let mut order: Vec<(Range<usize>, &RouteSettings)> =
@@ -239,13 +240,13 @@ impl ConfigFile {
         for route in &last {
             let key = if route.mirror.is_some() { "mirror" } else { "origin" };
             let Some(at) = table.get(key).map(Spanned::span) else { continue };
-            route.origins.iter().for_each(|origin| note_missing(origin, &at, found));
+            route.origins.iter().for_each(|origin| warn_of_missing_folder(origin, &at, found));
             order.push((at, route));
         }
-        note_doubts(&order, found);
+        warn_of_route_conflicts(&order, found);
         for key in ["mirror", "origin"] {
             if let Some(value) = table.get(key) {
-                found.belong(&value.span(), key);
+                found.attribute_to_setting(&value.span(), key);
             }
         }
         self.more.route = routes.into_iter().map(|(_, route)| route).collect();
@@ -256,14 +257,14 @@ impl ConfigFile {
 impl ServeOptions {
     /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
     pub fn from_file(named: Option<&Path>) -> Result<Self, ConfigError> {
-        ConfigFile::read(named)?.usable().map(|file| file.options)
+        ConfigFile::read(named)?.ensure_usable().map(|file| file.options)
     }
 }
 
 impl MoreOptions {
     /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
     pub fn from_file(named: Option<&Path>) -> Result<Self, ConfigError> {
-        ConfigFile::read(named)?.usable().map(|file| file.more)
+        ConfigFile::read(named)?.ensure_usable().map(|file| file.more)
     }
 }
 
@@ -286,35 +287,35 @@ fn read_option<T: DeserializeOwned>(
     judge: impl Fn(T) -> Result<Option<ConfigError>, ConfigError>,
 ) {
     let plain: Option<toml::Value> = match value.get_ref() {
-        DeValue::Array(list) if options::JOINED.contains(&name) => list
+        DeValue::Array(list) if options::REPEATABLE_KEYS.contains(&name) => list
             .iter()
-            .map(|item| text(item.get_ref()))
+            .map(|item| scalar_to_string(item.get_ref()))
             .collect::<Option<Vec<_>>>()
             .map(|texts| texts.join(options::separator(name)).into()),
         DeValue::Array(list) => list
             .iter()
-            .map(|item| text(item.get_ref()).map(toml::Value::String))
+            .map(|item| scalar_to_string(item.get_ref()).map(toml::Value::String))
             .collect::<Option<Vec<_>>>()
             .map(Into::into),
-        scalar => text(scalar).map(Into::into),
+        scalar => scalar_to_string(scalar).map(Into::into),
     };
     let setting: toml::Table = plain.map(|plain| (name.to_owned(), plain)).into_iter().collect();
     let options = setting.clone().try_into().ok().filter(|_| !setting.is_empty());
     let Some(options) = options else {
-        found.wrong(
+        found.add_error(
             &value.span(),
-            format!("{name} takes a text in quotes, not {}", kind(value.get_ref())),
+            format!("{name} takes a text in quotes, not {}", toml_type_name(value.get_ref())),
         );
         return;
     };
     match judge(options) {
         // Certificate and key may come from different places.
         Err(ConfigError::Value { key, message }) if key == name => {
-            found.wrong_setting(&value.span(), name, format!("{name}: {message}"));
+            found.add_setting_error(&value.span(), name, format!("{name}: {message}"));
         }
         Ok(Some(ConfigError::Value { key, message })) if key == name => {
-            found.doubtful(&value.span(), format!("{name}: {message}"));
-            found.belong(&value.span(), name);
+            found.add_warning(&value.span(), format!("{name}: {message}"));
+            found.attribute_to_setting(&value.span(), name);
         }
         _ => {}
     }
@@ -332,31 +333,34 @@ fn read_tables<T>(
     let mut tables = Vec::new();
     let list = value.get_ref().as_array();
     if list.is_none() {
-        found.wrong(
+        found.add_error(
             &key.span(),
             format!("write [[{name}]] with two brackets: there may be several {name}s"),
         );
     }
     for entry in list.into_iter().flatten() {
         let Some(table) = entry.get_ref().as_table() else {
-            found.wrong(&entry.span(), format!("write [[{name}]] above the keys of each {name}"));
+            found.add_error(
+                &entry.span(),
+                format!("write [[{name}]] above the keys of each {name}"),
+            );
             continue;
         };
-        let faults = found.errors();
+        let faults = found.error_count();
         let settings = read(table, &entry.span(), found);
-        if found.errors() > faults {
+        if found.error_count() > faults {
             continue;
         }
         match toml::Table::deserialize(entry.clone().into_deserializer()) {
             Ok(typed) => tables.push((entry.span(), typed, settings)),
-            Err(error) => found.wrong(&error.span().unwrap_or(entry.span()), error.message()),
+            Err(error) => found.add_error(&error.span().unwrap_or(entry.span()), error.message()),
         }
     }
     tables.into_iter()
 }
 
 /// Warns if clients without a token can use the route's origin credentials.
-fn note_open_credentials(
+fn warn_of_open_credentials(
     route: &RouteSettings,
     private: &[PathPrefix],
     at: &Range<usize>,
@@ -369,25 +373,31 @@ fn note_open_credentials(
         && route.allow_clients.is_none()
         && !private.iter().any(|prefix| decoded.starts_with(prefix.as_str()))
     {
-        found.doubtful(at, format!("every client can read what {lent} gives access to; to require a token, write private = {path:?} above the first [[route]]"));
-        found.belong(at, "private");
+        found.add_warning(at, format!("every client can read what {lent} gives access to; to require a token, write private = {path:?} above the first [[route]]"));
+        found.attribute_to_setting(at, "private");
     }
 }
 
 /// Warns about routes that an earlier route shadows, or that share cached responses with an earlier route.
-fn note_doubts(routes: &[(Range<usize>, &RouteSettings)], found: &mut ConfigFindings<'_>) {
+fn warn_of_route_conflicts(
+    routes: &[(Range<usize>, &RouteSettings)],
+    found: &mut ConfigFindings<'_>,
+) {
     let settings: Vec<&RouteSettings> = routes.iter().map(|(_, route)| *route).collect();
     for (index, (at, _)) in routes.iter().enumerate() {
         let name = |first: usize| format!("the route on line {}", found.line(&routes[first].0));
-        if let Some(why) = doubt(&settings[..=index], name) {
-            found.doubtful(at, why);
+        if let Some(why) = route_conflict_warning(&settings[..=index], name) {
+            found.add_warning(at, why);
         }
     }
 }
 
 /// Returns a warning if the last of `routes` is shadowed by an earlier route, or shares cached responses with it. `name` turns the earlier
 /// route's index into a description for the warning.
-pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -> Option<String> {
+pub(crate) fn route_conflict_warning(
+    routes: &[&RouteSettings],
+    name: impl Fn(usize) -> String,
+) -> Option<String> {
     let (last, earlier) = routes.split_last()?;
     if let Some(first) = earlier.iter().position(|earlier| earlier.takes_all_of(last)) {
         let name = name(first);
@@ -422,14 +432,18 @@ pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -
 }
 
 /// Records a warning if `origin` is a local folder that does not exist.
-fn note_missing(origin: &OriginAddress, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
-    if let Some(why) = missing(origin) {
-        found.doubtful(at, why);
+fn warn_of_missing_folder(
+    origin: &OriginAddress,
+    at: &Range<usize>,
+    found: &mut ConfigFindings<'_>,
+) {
+    if let Some(why) = missing_folder_warning(origin) {
+        found.add_warning(at, why);
     }
 }
 
 /// Returns a warning if `origin` is a local folder that does not exist.
-pub(crate) fn missing(origin: &OriginAddress) -> Option<String> {
+pub(crate) fn missing_folder_warning(origin: &OriginAddress) -> Option<String> {
     match origin {
         OriginAddress::Folder(folder) if !folder.is_dir() => {
             Some(format!("there is no folder {}", folder.display()))
@@ -439,7 +453,7 @@ pub(crate) fn missing(origin: &OriginAddress) -> Option<String> {
 }
 
 /// Converts a TOML scalar to the string that a command-line flag would take, so that the file need not quote numbers and booleans.
-fn text(value: &DeValue<'_>) -> Option<String> {
+fn scalar_to_string(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
@@ -451,7 +465,7 @@ fn text(value: &DeValue<'_>) -> Option<String> {
 }
 
 /// Names the TOML type of `value`, for error messages.
-fn kind(value: &DeValue<'_>) -> &'static str {
+fn toml_type_name(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::Array(_) => "a list",
         DeValue::Table(_) => "a table",

@@ -150,7 +150,10 @@ fn with_defaults(
 }
 
 /// Applies the node-wide `origin_ca_file` to routes that do not set `ca_file`.
-fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> Vec<RouteSettings> {
+fn with_default_ca(
+    mut routes: Vec<RouteSettings>,
+    default: Option<&Arc<RouteTls>>,
+) -> Vec<RouteSettings> {
     let Some(default) = default else { return routes };
     for route in routes.iter_mut().filter(|route| !route.origins.is_empty()) {
         route.tls = Some(match route.tls.take() {
@@ -162,7 +165,7 @@ fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> 
 }
 
 /// Applies the node-wide `allow_clients` to routes that do not set it.
-fn admitting(mut routes: Vec<RouteSettings>, clients: &[Network]) -> Vec<RouteSettings> {
+fn with_default_clients(mut routes: Vec<RouteSettings>, clients: &[Network]) -> Vec<RouteSettings> {
     for route in routes.iter_mut().filter(|_| !clients.is_empty()) {
         route.allow_clients.get_or_insert_with(|| clients.iter().map(Network::addresses).collect());
     }
@@ -241,8 +244,8 @@ impl Settings {
             origin_tls,
         } = more;
         let routes = with_defaults(routes, proxy.as_ref(), &no_proxy, fill_connections);
-        let routes = taken_offline(trusting(routes, origin_tls.as_ref()), offline);
-        let routes = admitting(routes, &allow_clients);
+        let routes = apply_offline(with_default_ca(routes, origin_tls.as_ref()), offline);
+        let routes = with_default_clients(routes, &allow_clients);
         let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
         let tokens = own_token.into_iter().chain(tokens).collect();
         // Only `--allow-origin` takes `*` for all pages.
@@ -320,12 +323,12 @@ impl RoutingSettings {
 
     /// Returns an error message if a mirror lacks its origin URL. This is checked after all settings are merged, because an offline node
     /// needs no URL.
-    pub(crate) fn missing_url(&self) -> Option<String> {
+    pub(crate) fn missing_url_error(&self) -> Option<String> {
         self.routes.iter().find_map(RouteSettings::missing_url)
     }
 }
 
-fn taken_offline(mut routes: Vec<RouteSettings>, is_offline: bool) -> Vec<RouteSettings> {
+fn apply_offline(mut routes: Vec<RouteSettings>, is_offline: bool) -> Vec<RouteSettings> {
     for route in routes.iter_mut().filter(|_| is_offline) {
         route.offline = true;
         route.policy.stale_if_error = Duration::MAX;
@@ -387,7 +390,7 @@ mod tests {
             let mut changed = samples.iter().filter_map(|sample| groups(Some((key, sample))));
             let after = changed.find(|after| *after != before);
             let after = after.unwrap_or_else(|| panic!("no sample changes {key}; add one"));
-            let is_live = options::is_live(key);
+            let is_live = options::is_reloadable(key);
             assert_eq!((after.0 != before.0, after.1 != before.1), (is_live, !is_live), "{key}");
         }
     }

@@ -4,7 +4,7 @@ use super::settings::RouteSettings;
 
 /// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit that setting, because a route's
 /// `ttl` also serves responses fetched with one user's cookie or API key to all users.
-pub(crate) const TTL_OF_ROUTES: &str = "for responses of an origin, set ttl in a [[route]]; all clients then get them, also those that \
+pub(crate) const ROUTE_TTL_HINT: &str = "for responses of an origin, set ttl in a [[route]]; all clients then get them, also those that \
                                         were fetched with a cookie or an API key";
 
 /// Returns `(setting name, warning)` for each setting that has no effect because all requests go to origins.
@@ -16,7 +16,7 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
     let why =
         "is for objects of the node itself and has no effect, because all requests go to origins";
     [
-        ("ttl", !settings.storage.ttl.is_zero(), TTL_OF_ROUTES),
+        ("ttl", !settings.storage.ttl.is_zero(), ROUTE_TTL_HINT),
         ("web", routing.web, "leave it out"),
         ("protocol", routing.protocol.is_some(), "leave it out"),
     ]

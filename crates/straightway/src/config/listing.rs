@@ -6,16 +6,19 @@ use super::disks::SEPARATOR;
 use super::options::{MoreOptions, ServeOptions};
 use super::settings::is_credential;
 
-const HEAD: &str = "\
+const PREAMBLE: &str = "\
 # The settings of the node, from flags, STRAIGHTWAY_* variables and the configuration file together. Lines that begin with
 # \"# NAME =\" show defaults. Saved as straightway.toml, this sets the same again, except secrets, which are left out.
 ";
 
 /// Renders all settings as a configuration file. Unset settings appear as comments with their defaults, and secrets are omitted.
-pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, toml::ser::Error> {
+pub(crate) fn render(
+    options: &ServeOptions,
+    more: &MoreOptions,
+) -> Result<String, toml::ser::Error> {
     let mut set = Table::try_from(options)?;
     set.extend(Table::try_from(more)?);
-    let mut text = HEAD.to_owned();
+    let mut text = PREAMBLE.to_owned();
     let known = MoreOptions::augment_args(ServeOptions::augment_args(Command::new("serve")));
     for setting in known.get_arguments() {
         let Some(name) = setting.get_long().map(|name| name.replace('-', "_")) else { continue };
@@ -25,7 +28,9 @@ pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, t
             None => (&*help, None),
         };
         let line = match (set.remove(&name), default) {
-            (Some(value), _) if name == "proxy" && !has_password(&value) => entry(&name, value)?,
+            (Some(value), _) if name == "proxy" && !has_password(&value) => {
+                format_entry(&name, value)?
+            }
             // Left out, a member would start outside its cluster without an error.
             (Some(_), _) if setting.is_hide_env_values_set() => {
                 format!(
@@ -33,9 +38,9 @@ pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, t
                 )
             }
             (Some(Value::String(disks)), _) if name == "cache" && disks.contains(SEPARATOR) => {
-                entry(&name, disks.split(SEPARATOR).collect::<Vec<_>>().into())?
+                format_entry(&name, disks.split(SEPARATOR).collect::<Vec<_>>().into())?
             }
-            (Some(value), _) => entry(&name, value)?,
+            (Some(value), _) => format_entry(&name, value)?,
             (None, Some(value)) if !value.contains(' ') => format!("# {name} = {value:?}"),
             (None, Some(described)) => format!("# {name} = \"...\"    default: {described}"),
             (None, None) => format!("# {name} = \"...\"    not set"),
@@ -49,12 +54,12 @@ pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, t
         if !hidden.is_empty() {
             text.extend(["# Set and not shown: ", &hidden.join(", "), "\n"]);
         }
-        text.extend([entry(&name, value)?, "\n".to_owned()]);
+        text.extend([format_entry(&name, value)?, "\n".to_owned()]);
     }
     Ok(text)
 }
 
-fn entry(name: &str, value: Value) -> Result<String, toml::ser::Error> {
+fn format_entry(name: &str, value: Value) -> Result<String, toml::ser::Error> {
     let setting = Table::from_iter([(name.to_owned(), value)]);
     toml::to_string(&setting).map(|text| text.trim_end().to_owned())
 }
@@ -95,7 +100,7 @@ mod tests {
 
     #[test]
     fn the_defaults_that_are_shown_are_those_in_force() {
-        let text = of(&ServeOptions::default(), &MoreOptions::default()).expect("a text");
+        let text = render(&ServeOptions::default(), &MoreOptions::default()).expect("a text");
         for name in options::keys() {
             let is_table = matches!(name, "route" | "token");
             assert!(is_table || text.contains(&format!("\n# {name} = ")), "{name} is missing");
@@ -120,7 +125,7 @@ mod tests {
             let file =
                 ConfigFile::from_text(&format!("{line}\n[[route]]\norigin = 'http://b'\n{line}"));
             assert_eq!(file.findings, []);
-            let text = of(&file.options, &file.more).expect("a text");
+            let text = render(&file.options, &file.more).expect("a text");
             assert!(text.matches("out:1").count() == shown && !text.contains("s3cret"), "{text}");
         }
     }
@@ -131,11 +136,11 @@ mod tests {
                      request_headers = { authorization = \"Bearer s3cret\", x-a = \"b\", cookie = false }\n";
         let file = ConfigFile::from_text(typed);
         let options = ServeOptions { join: Some("s3cret".into()), ..file.options.clone() };
-        let text = of(&options, &file.more).expect("a text");
+        let text = render(&options, &file.more).expect("a text");
         assert!(!text.contains("s3cret"), "{text}");
-        let incomplete = ConfigFile::from_text(&text).refusal();
+        let incomplete = ConfigFile::from_text(&text).combined_error();
         assert!(incomplete.is_some(), "a member does not start outside its cluster");
-        let text = of(&file.options, &file.more).expect("a text");
+        let text = render(&file.options, &file.more).expect("a text");
         assert!(!text.contains("s3cret"), "{text}");
         let again = ConfigFile::from_text(&text);
         assert_eq!((&again.findings[..], &again.options), (&[][..], &file.options), "{text}");

@@ -4,13 +4,13 @@ use std::os::unix::fs::MetadataExt as _;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use sha2::{Digest as _, Sha256};
 
-use super::values::path;
+use super::values::parse_path;
 use super::{encoding, token_file};
 
 /// The configuration keys, top-level or inside a table, whose value is the path of a token file.
 const TOKEN_KEYS: [&str; 4] = ["token_file", "read_token_file", "cluster_secret_file", "file"];
 /// The configuration keys whose value is the path of a certificate, a private key or a file with origin credentials.
-const OTHER_KEYS: [&str; 7] = [
+const OTHER_FILE_KEYS: [&str; 7] = [
     "credentials_file",
     "tls_cert",
     "tls_key",
@@ -33,10 +33,10 @@ pub(crate) struct NamedFile {
 impl NamedFile {
     /// All files that the settings in `text` name, sorted and without duplicates.
     pub(crate) fn all(text: &toml::Table) -> Vec<Self> {
-        let mut all = Self::of_table(None, text);
+        let mut all = Self::from_table(None, text);
         for (setting, value) in text {
             for table in value.as_array().into_iter().flatten().filter_map(toml::Value::as_table) {
-                all.extend(Self::of_table(Some(setting.as_str()), table));
+                all.extend(Self::from_table(Some(setting.as_str()), table));
             }
         }
         all.sort();
@@ -44,8 +44,8 @@ impl NamedFile {
         all
     }
 
-    fn of_table(setting: Option<&str>, table: &toml::Table) -> Vec<Self> {
-        let files = TOKEN_KEYS.into_iter().chain(OTHER_KEYS).filter_map(|key| {
+    fn from_table(setting: Option<&str>, table: &toml::Table) -> Vec<Self> {
+        let files = TOKEN_KEYS.into_iter().chain(OTHER_FILE_KEYS).filter_map(|key| {
             Some(Self {
                 setting: setting.unwrap_or(key).to_owned(),
                 name: table.get(key)?.as_str()?.to_owned(),
@@ -59,7 +59,7 @@ impl NamedFile {
     /// Hashes the file's content, ignoring the text encoding, blank lines and surrounding white space. Returns `None` if the file is
     /// unreadable or not a regular file, because a pipe can be read only once.
     pub(crate) fn digest(&self) -> Option<[u8; 32]> {
-        let path = path(&self.name);
+        let path = parse_path(&self.name);
         let bytes = path.is_file().then(|| std::fs::read(&path))?.ok()?;
         let text = encoding::text(&bytes).map(|text| token_file::lines(&text).join("\n"));
         Some(Sha256::digest(text.map_or(bytes, String::into_bytes)).into())
@@ -69,7 +69,7 @@ impl NamedFile {
     /// exempt.
     pub(crate) fn warning(&self) -> Option<String> {
         let name = &self.name;
-        let path = path(name);
+        let path = parse_path(name);
         let file = path.metadata().ok()?;
         if !self.has_token || !file.is_file() || file.mode() & 0o004 == 0 {
             return None;

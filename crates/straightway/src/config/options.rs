@@ -21,9 +21,9 @@ pub const DEFAULT_FILE: &str = "straightway.toml";
 const TABLES: [&str; 2] = ["route", "token"];
 
 /// The repeatable settings in [`ServeOptions`] whose values are joined into one string with a [`separator`].
-pub(crate) const JOINED: [&str; 4] = ["listen", "cluster_advertise", "origins", "cache"];
+pub(crate) const REPEATABLE_KEYS: [&str; 4] = ["listen", "cluster_advertise", "origins", "cache"];
 
-/// Returns the separator between the values of `key`, which is one of the [`JOINED`] settings.
+/// Returns the separator between the values of `key`, which is one of the [`REPEATABLE_KEYS`] settings.
 pub(crate) fn separator(key: &str) -> &'static str {
     if key == "cache" { super::disks::SEPARATOR } else { "," }
 }
@@ -38,15 +38,16 @@ pub(super) fn as_table(options: &ServeOptions, more: &MoreOptions) -> toml::Tabl
 
 /// Returns all valid top-level keys of the configuration file, including the table names.
 pub(super) fn keys() -> Vec<&'static str> {
-    declared().map(|(key, _)| key).chain(TABLES).collect()
+    declared_settings().map(|(key, _)| key).chain(TABLES).collect()
 }
 
 /// Whether a reload applies a change of this setting. All others need a restart.
-pub(crate) fn is_live(key: &str) -> bool {
-    TABLES.contains(&key) || declared().any(|declared| declared == (key, TakesEffect::Live))
+pub(crate) fn is_reloadable(key: &str) -> bool {
+    TABLES.contains(&key)
+        || declared_settings().any(|declared| declared == (key, TakesEffect::Live))
 }
 
-fn declared() -> impl Iterator<Item = (&'static str, TakesEffect)> {
+fn declared_settings() -> impl Iterator<Item = (&'static str, TakesEffect)> {
     let serve = ServeOptions::ALL.iter().map(|setting| (setting.key, setting.effect));
     serve.chain(MoreOptions::ALL.iter().map(|setting| (setting.key, setting.effect)))
 }

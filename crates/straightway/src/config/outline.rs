@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use toml::de::DeTable;
 
-use super::disks::disks;
+use super::disks::parse_disks;
 use super::options::separator;
-use super::values::{listener, path, text_of};
+use super::values::{parse_listener, parse_path, read_text};
 
 /// Maximum size of a configuration file, token file or certificate chain that [`check_regular`] accepts.
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -21,7 +21,7 @@ pub(crate) struct ConfigOutline(String);
 impl ConfigOutline {
     pub(crate) fn read(file: &Path) -> Result<Self, String> {
         check_regular(file)?;
-        text_of(file).map(Self)
+        read_text(file).map(Self)
     }
 
     /// Whether the file is not valid TOML, in which case lookups may miss some of its settings.
@@ -48,7 +48,7 @@ impl ConfigOutline {
         for token in list.into_iter().flatten().filter_map(|token| token.get_ref().as_table()) {
             let text = |key: &str| token.get(key)?.get_ref().as_str().map(str::trim);
             if text("access").unwrap_or("write").eq_ignore_ascii_case(access) {
-                files.extend(text("file").map(path));
+                files.extend(text("file").map(parse_path));
             }
         }
         files
@@ -56,13 +56,13 @@ impl ConfigOutline {
 }
 
 /// Parses a comma-separated list of listener addresses.
-pub(crate) fn listeners(text: &str) -> Result<Vec<SocketAddr>, String> {
-    text.split(',').map(listener).collect()
+pub(crate) fn parse_listeners(text: &str) -> Result<Vec<SocketAddr>, String> {
+    text.split(',').map(parse_listener).collect()
 }
 
 /// Reads the first path in the value of `cache`.
 pub(crate) fn first_disk(text: &str) -> Option<PathBuf> {
-    let first = disks(text).ok()?.into_iter().next()?;
+    let first = parse_disks(text).ok()?.into_iter().next()?;
     Some(first.path)
 }
 

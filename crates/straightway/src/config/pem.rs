@@ -12,8 +12,8 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use super::encoding;
 use super::units::clean;
 
-const CERTIFICATE: &str = "CERTIFICATE";
-const KEYS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
+const CERTIFICATE_LABEL: &str = "CERTIFICATE";
+const PRIVATE_KEY_LABELS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
 
 /// Reads all certificates in a PEM file, or the single certificate in a DER file. Fails if the file has no certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -24,7 +24,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let bytes = std::fs::read(path).map_err(Error::Io)?;
     if is_der(&bytes) {
-        return Err(fault(
+        return Err(error_at_line(
             1,
             "this is DER, which has no room for the other certificates that clients need; write PEM (openssl x509 -inform der -in FILE \
              -out NEW) and append them",
@@ -42,31 +42,35 @@ fn certificates_in(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> 
     if is_der(bytes) {
         return Ok(vec![CertificateDer::from(bytes.to_vec())]);
     }
-    let text = decoded(bytes)?;
+    let text = decode_text(bytes)?;
     let mut found = Vec::new();
     let mut other = None;
-    for block in blocks(&text) {
+    for block in split_blocks(&text) {
         let block = block?;
-        if block.label == CERTIFICATE {
+        if block.label == CERTIFICATE_LABEL {
             found.push(block.decode()?);
         } else {
             other.get_or_insert(block);
         }
     }
-    if found.is_empty() { Err(missing("certificate", other.as_ref())) } else { Ok(found) }
+    if found.is_empty() {
+        Err(missing_item_error("certificate", other.as_ref()))
+    } else {
+        Ok(found)
+    }
 }
 
 fn private_key_in(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     if is_der(bytes) {
         return PrivateKeyDer::try_from(bytes.to_vec()).map_err(|_| {
-            fault(1, "this is neither PEM nor a private key in DER without a password")
+            error_at_line(1, "this is neither PEM nor a private key in DER without a password")
         });
     }
-    let text = decoded(bytes)?;
+    let text = decode_text(bytes)?;
     let mut other = None;
-    for block in blocks(&text) {
+    for block in split_blocks(&text) {
         let block = block?;
-        if KEYS.contains(&block.label) {
+        if PRIVATE_KEY_LABELS.contains(&block.label) {
             return block.decode();
         }
         // Parameters of a curve may stand before its key.
@@ -74,7 +78,7 @@ fn private_key_in(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
             other.get_or_insert(block);
         }
     }
-    Err(missing("private key", other.as_ref()))
+    Err(missing_item_error("private key", other.as_ref()))
 }
 
 /// Whether the bytes look like DER, which begins with a sequence and its length.
@@ -86,26 +90,26 @@ fn is_der(bytes: &[u8]) -> bool {
     }
 }
 
-fn decoded(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
+fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
     match encoding::text(bytes) {
         Ok(text) => Ok(text),
         // Notes around the blocks may be in any encoding.
         Err(_) if bytes.windows(11).any(|part| part == b"-----BEGIN ") => {
             Ok(String::from_utf8_lossy(bytes))
         }
-        Err(not_text) => Err(fault(not_text.line, "this is not PEM, which is text")),
+        Err(not_text) => Err(error_at_line(not_text.line, "this is not PEM, which is text")),
     }
 }
 
-fn fault(line: usize, what: &str) -> Error {
+fn error_at_line(line: usize, what: &str) -> Error {
     Error::Io(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {what}")))
 }
 
 /// Builds the error for a PEM file that lacks the expected item `what`. `instead` is another PEM block that was found, if any.
-fn missing(what: &str, instead: Option<&Block<'_>>) -> Error {
+fn missing_item_error(what: &str, instead: Option<&Block<'_>>) -> Error {
     match instead {
-        Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => encrypted(block.line),
-        Some(block) => fault(
+        Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => encrypted_key_error(block.line),
+        Some(block) => error_at_line(
             block.line,
             &format!("a block of the kind {} begins here, not a {what}", block.label),
         ),
@@ -113,8 +117,8 @@ fn missing(what: &str, instead: Option<&Block<'_>>) -> Error {
     }
 }
 
-fn encrypted(line: usize) -> Error {
-    fault(
+fn encrypted_key_error(line: usize) -> Error {
+    error_at_line(
         line,
         "the private key is encrypted; write it without its password: openssl pkey -in FILE -out NEW",
     )
@@ -132,11 +136,11 @@ struct Block<'a> {
 impl Block<'_> {
     fn decode<T: PemObject>(&self) -> Result<T, Error> {
         if let Some((line, _)) = self.lines.iter().find(|(_, text)| text.contains("ENCRYPTED")) {
-            return Err(encrypted(*line));
+            return Err(encrypted_key_error(*line));
         }
         let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/= \t".contains(c);
         if let Some((line, _)) = self.lines.iter().find(|(_, text)| !text.chars().all(is_base64)) {
-            return Err(fault(*line, "this is not base64; copy the file again"));
+            return Err(error_at_line(*line, "this is not base64; copy the file again"));
         }
         let label = self.label;
         let mut text = format!("-----BEGIN {label}-----\n");
@@ -145,7 +149,7 @@ impl Block<'_> {
         }
         text.extend(["-----END ", label, "-----\n"]);
         T::from_pem_slice(text.as_bytes()).map_err(|_| {
-            fault(
+            error_at_line(
                 self.line,
                 &format!("the {label} that begins here is cut or damaged; copy it again"),
             )
@@ -154,18 +158,23 @@ impl Block<'_> {
 }
 
 /// Splits `text` into PEM blocks, in order. A malformed block yields an error.
-fn blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
+fn split_blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
     let mut found = Vec::new();
     let mut open: Option<Block<'_>> = None;
     let cut = |block: &Block<'_>| {
-        Err(fault(block.line, &format!("the {} that begins here has no END line", block.label)))
+        Err(error_at_line(
+            block.line,
+            &format!("the {} that begins here has no END line", block.label),
+        ))
     };
     for (line, text) in lines(text) {
         if let Some(label) = text.strip_prefix("-----BEGIN ") {
             found.extend(open.take().map(|block| cut(&block)));
             match label.strip_suffix("-----") {
                 Some(label) => open = Some(Block { line, label, lines: Vec::new() }),
-                None => found.push(Err(fault(line, "this line must end with five hyphens"))),
+                None => {
+                    found.push(Err(error_at_line(line, "this line must end with five hyphens")))
+                }
             }
             continue;
         }
@@ -179,7 +188,7 @@ fn blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
             }
             Some(_) => {
                 let what = format!("this does not end the {} of line {}", block.label, block.line);
-                found.push(Err(fault(line, &what)));
+                found.push(Err(error_at_line(line, &what)));
                 open = None;
             }
         }

@@ -26,25 +26,25 @@ impl<'a> Credentials<'a> {
     /// Returns a message to be printed after the name of the file or environment variable.
     pub(crate) fn read(text: &'a str) -> Result<Self, &'static str> {
         let whole = text.trim();
-        let text = unwrapped(text);
+        let text = strip_wrappers(text);
         if text != whole && whole.ends_with([',', ';']) {
             return Err("ends like a line of a program; put only the token in it");
         }
-        let text = behind(text, "authorization:").map_or(text, unwrapped);
+        let text = strip_prefix_ignore_case(text, "authorization:").map_or(text, strip_wrappers);
         if text.contains(char::is_control) {
             return Err("holds more than one line; put one token or login in it");
         }
-        if let Some(encoded) = behind(text, "basic ").map(unquoted) {
+        if let Some(encoded) = strip_prefix_ignore_case(text, "basic ").map(unquoted) {
             return if encoded.contains(':') {
-                login(encoded)
+                parse_login(encoded)
             } else {
-                token(encoded).map(Self::Basic)
+                validate_token(encoded).map(Self::Basic)
             };
         }
-        if let Some(rest) = behind(text, "bearer ") {
-            return token(unwrapped(rest)).map(Self::Token);
+        if let Some(rest) = strip_prefix_ignore_case(text, "bearer ") {
+            return validate_token(strip_wrappers(rest)).map(Self::Token);
         }
-        if text.contains(':') { login(text) } else { token(text).map(Self::Token) }
+        if text.contains(':') { parse_login(text) } else { validate_token(text).map(Self::Token) }
     }
 
     /// Formats the credentials as an `Authorization` header value.
@@ -66,7 +66,7 @@ pub(crate) fn node_token(text: &str) -> &str {
     }
 }
 
-fn token(text: &str) -> Result<&str, &'static str> {
+fn validate_token(text: &str) -> Result<&str, &'static str> {
     if text.is_empty() || text.eq_ignore_ascii_case("bearer") || text.eq_ignore_ascii_case("basic")
     {
         Err("holds no token; put one in it")
@@ -90,9 +90,13 @@ pub(super) fn has_stray_quote(text: &str) -> bool {
     text.starts_with(quotes) || text.ends_with(quotes) || text.starts_with("{\"")
 }
 
-fn login(text: &str) -> Result<Credentials<'_>, &'static str> {
+fn parse_login(text: &str) -> Result<Credentials<'_>, &'static str> {
     let (user, password) = text.split_once(':').unwrap_or_default();
-    if behind(text, "http://").or(behind(text, "https://")).is_some() || user.starts_with("//") {
+    if strip_prefix_ignore_case(text, "http://")
+        .or(strip_prefix_ignore_case(text, "https://"))
+        .is_some()
+        || user.starts_with("//")
+    {
         Err("holds a URL; put only USER:PASSWORD or the token in it")
     } else if user.trim() != user || password.trim() != password {
         Err("has a space beside its colon; write USER:PASSWORD without one, or only the token")
@@ -106,15 +110,17 @@ fn login(text: &str) -> Result<Credentials<'_>, &'static str> {
 }
 
 /// Strips surrounding quotes and a leading `VARIABLE=` from `text`.
-fn unwrapped(text: &str) -> &str {
+fn strip_wrappers(text: &str) -> &str {
     let text = unquoted(text);
-    let command = ["export ", "set ", "$env:"].into_iter().find_map(|start| behind(text, start));
+    let command = ["export ", "set ", "$env:"]
+        .into_iter()
+        .find_map(|start| strip_prefix_ignore_case(text, start));
     let line = command.unwrap_or(text);
     // The form of `.npmrc`.
     if let Some((_, value)) = line.split_once(":_authToken=") {
         return unquoted(value);
     }
-    let Some((name, value)) = assignment(line) else { return text };
+    let Some((name, value)) = split_assignment(line) else { return text };
     // Base64 ends with equals signs too.
     let is_token = is_padding(value) && (!value.is_empty() || name != name.to_ascii_uppercase());
     if command.is_some() || is_variable(name) && !is_token { unquoted(value) } else { text }
@@ -129,7 +135,7 @@ fn is_variable(name: &str) -> bool {
 }
 
 /// The two sides of `NAME=VALUE`.
-fn assignment(text: &str) -> Option<(&str, &str)> {
+fn split_assignment(text: &str) -> Option<(&str, &str)> {
     let (name, value) = text.split_once('=')?;
     let name = name.trim_end();
     let is_name = (1..=MAX_VARIABLE_BYTES).contains(&name.len())
@@ -151,7 +157,7 @@ pub(super) fn unquoted(text: &str) -> &str {
 }
 
 /// Strips the prefix `start` from `text`, ignoring case. Returns `None` if the prefix does not match.
-pub(super) fn behind<'a>(text: &'a str, start: &str) -> Option<&'a str> {
+pub(super) fn strip_prefix_ignore_case<'a>(text: &'a str, start: &str) -> Option<&'a str> {
     let (beginning, rest) = text.split_at_checked(start.len())?;
     beginning.eq_ignore_ascii_case(start).then(|| rest.trim_start())
 }

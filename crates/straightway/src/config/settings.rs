@@ -16,7 +16,7 @@ mod peers;
 mod secret;
 mod tokens;
 
-pub(in crate::config) use clients::bandwidth;
+pub(in crate::config) use clients::parse_bandwidth;
 pub use clients::{ClientLimits, Network, ProxyPeers, RequestRate};
 pub(crate) use more::DiskSettings;
 pub(crate) use more::is_credential;

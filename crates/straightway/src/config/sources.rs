@@ -1,14 +1,14 @@
 //! The sources of a node's settings, which can be read again while it runs.
 use std::path::{Path, PathBuf};
 
-use super::disks::disks;
+use super::disks::parse_disks;
 use super::file::{ConfigFile, ConfigFinding};
 use super::groups::Settings;
 use super::named_files::NamedFile;
 use super::options::{ConfigError, DEFAULT_FILE, MoreOptions, ServeOptions, as_table};
 use super::outline::{ConfigOutline, check_regular};
 use super::settings::{TokenAccess, TokenSettings};
-use super::units::percent;
+use super::units::parse_percent;
 use super::{token_file, values};
 
 /// The sources of a node's settings: unparsed flags and environment variables, and the configuration file.
@@ -43,7 +43,7 @@ impl ConfigSources {
         let outline = ConfigOutline::read(file).unwrap_or_default();
         let first = self.options.token_file.clone().or_else(|| outline.text("token_file"));
         let mut files = outline.token_files("admin");
-        files.extend(first.as_deref().map(values::path));
+        files.extend(first.as_deref().map(values::parse_path));
         files.retain(|file| check_regular(file).is_ok());
         let secrets = files.iter().filter_map(|file| token_file::read(file).ok());
         secrets.map(|secret| TokenSettings::new(secret, TokenAccess::Admin)).collect()
@@ -53,9 +53,9 @@ impl ConfigSources {
     pub(crate) fn read(&self) -> Result<LoadedConfig, ConfigError> {
         let mut file = ConfigFile::read(self.file.as_deref())?;
         for replaced in [toml::Table::try_from(&self.options), toml::Table::try_from(&self.more)] {
-            file.forgive(&replaced.unwrap_or_default());
+            file.drop_overridden_findings(&replaced.unwrap_or_default());
         }
-        if let Some(refusal) = file.refusal() {
+        if let Some(refusal) = file.combined_error() {
             return Err(refusal);
         }
         let ConfigFile { path, options, more, findings, .. } = file;
@@ -70,11 +70,12 @@ impl ConfigSources {
         let implied =
             ServeOptions { cluster: peers.map(|_| "yes".to_owned()), ..ServeOptions::default() };
         let node = implied.over(options.clone()).settings()?;
-        more.size_share = options.size.as_deref().and_then(|text| percent(text).ok()?);
+        more.size_share = options.size.as_deref().and_then(|text| parse_percent(text).ok()?);
         more.keep_size = options.size.is_none() || more.size_share.is_some();
-        more.disks = options.cache.as_deref().and_then(|text| disks(text).ok()).unwrap_or_default();
+        more.disks =
+            options.cache.as_deref().and_then(|text| parse_disks(text).ok()).unwrap_or_default();
         let settings = Settings::new(node, more);
-        if let Some(message) = settings.live.routing.missing_url() {
+        if let Some(message) = settings.live.routing.missing_url_error() {
             return Err(ConfigError::Value { key: "mirror", message });
         }
         Ok(LoadedConfig { settings, options, more_options, path, findings })
@@ -83,14 +84,14 @@ impl ConfigSources {
 
 impl LoadedConfig {
     /// Returns all unparsed settings as a TOML table, keyed as in the configuration file.
-    pub(crate) fn text(&self) -> toml::Table {
+    pub(crate) fn to_table(&self) -> toml::Table {
         as_table(&self.options, &self.more_options)
     }
 
     /// Returns the warnings about the configuration file and about token files, including token files given by flags.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let of_file = self.findings.iter().map(|doubt| format!("{}:{doubt}", self.path.display()));
-        let files = NamedFile::all(&self.text());
+        let files = NamedFile::all(&self.to_table());
         let of_tokens = files.iter().filter_map(NamedFile::warning);
         of_file.chain(of_tokens.map(|warning| format!("warning: {warning}"))).collect()
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-use super::disks::disks;
+use super::disks::parse_disks;
 use super::options::ServeOptions;
 use super::units::{human_bytes, size};
 
@@ -16,7 +16,7 @@ pub(crate) fn warnings(options: &ServeOptions, first: &Path) -> Vec<(&'static st
     let names = options.cache.clone().unwrap_or_else(|| first.display().to_string());
     let mut left = BTreeMap::new();
     let mut warnings = Vec::new();
-    for disk in disks(&names).unwrap_or_default() {
+    for disk in parse_disks(&names).unwrap_or_default() {
         let Some(wanted) = disk.size.or(common) else { continue };
         let Some((device, free)) = free_space(&disk.path) else { continue };
         let free = left.entry(device).or_insert(free);

@@ -3,16 +3,16 @@ use std::path::Path;
 
 use super::secret_text::node_token;
 use super::settings::Secret;
-use super::values::text_of;
+use super::values::read_text;
 
 /// Maximum number of tokens in one file. A file with more lines is probably something else, such as a key.
 const MAX_TOKENS: usize = 4;
 /// Minimum length at which a token is assumed to be randomly generated, and not a word chosen by a person.
-pub(crate) const RANDOM_BYTES: usize = 32;
+pub(crate) const MIN_RANDOM_TOKEN_BYTES: usize = 32;
 
 /// Reads a token file, and returns its tokens joined by newlines in one [`Secret`].
 pub(crate) fn read(path: &Path) -> Result<Secret, String> {
-    let text = text_of(path)?;
+    let text = read_text(path)?;
     let tokens = parse(&text).map_err(|why| format!("{} {why}", path.display()))?;
     Ok(Secret::new(tokens.join("\n")))
 }
@@ -23,10 +23,10 @@ pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the first token in a file with one token per line, as used during token rotation. Returns `None` if the file is unusable. Also
-/// returns `None` if any line is shorter than [`RANDOM_BYTES`], because the lines may be a user name and a password.
+/// returns `None` if any line is shorter than [`MIN_RANDOM_TOKEN_BYTES`], because the lines may be a user name and a password.
 pub(super) fn first_of_several(path: &Path) -> Option<Secret> {
     let secret = path.is_file().then(|| read(path))?.ok()?;
-    let are_random = tokens(&secret).all(|token| token.len() >= RANDOM_BYTES);
+    let are_random = tokens(&secret).all(|token| token.len() >= MIN_RANDOM_TOKEN_BYTES);
     tokens(&secret).next().filter(|_| are_random).map(Secret::new)
 }
 
@@ -53,7 +53,9 @@ fn parse(text: &str) -> Result<Vec<&str>, &'static str> {
             Err("holds a comment or other text; put only one token on each line")
         }
         [.., before, last]
-            if text.ends_with(last) && last.len() < before.len() && last.len() <= RANDOM_BYTES =>
+            if text.ends_with(last)
+                && last.len() < before.len()
+                && last.len() <= MIN_RANDOM_TOKEN_BYTES =>
         {
             Err("seems half-written; if its last token is complete, add a line break after it")
         }
@@ -101,7 +103,7 @@ mod tests {
     #[test]
     fn a_lower_tier_sends_the_first_token_but_no_password() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let token = "b".repeat(RANDOM_BYTES);
+        let token = "b".repeat(MIN_RANDOM_TOKEN_BYTES);
         std::fs::write(&file, format!("{token}\na{token}\n")).unwrap();
         assert_eq!(first_of_several(file.path()).unwrap().expose(), token);
         std::fs::write(&file, format!("user\n{token}\n")).unwrap();

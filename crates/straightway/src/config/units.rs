@@ -10,7 +10,7 @@ use std::time::Duration;
 /// assert!(size("1XB").is_err());
 /// ```
 pub fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = split(clean(text));
+    let (number, unit) = split_number(clean(text));
     if unit.starts_with(['K', 'M', 'G', 'T']) && unit.ends_with('b') {
         let unit = unit.to_uppercase().replace('I', "i");
         return Err(format!("{text:?} may mean bits; write {number}{unit} for bytes"));
@@ -18,7 +18,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     let bytes = match byte_factor(unit) {
         // Half a byte is a typing mistake.
         Some(1) if number.contains('.') => None,
-        Some(factor) => scaled(number, factor),
+        Some(factor) => scale_decimal(number, factor),
         None => None,
     };
     bytes.ok_or_else(|| {
@@ -30,7 +30,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a percentage from `1%` to `99%`. Returns `None` if `text` does not end in a percent sign.
-pub(crate) fn percent(text: &str) -> Result<Option<u8>, String> {
+pub(crate) fn parse_percent(text: &str) -> Result<Option<u8>, String> {
     let Some(number) = clean(text).strip_suffix('%') else { return Ok(None) };
     let percent = number.trim().parse().ok().filter(|percent| (1..=99).contains(percent));
     percent
@@ -64,7 +64,7 @@ fn byte_factor(unit: &str) -> Option<u64> {
 /// assert!(duration("5x").is_err());
 /// ```
 pub fn duration(text: &str) -> Result<Duration, String> {
-    sum_of_parts(clean(text)).map(Duration::from_millis).ok_or_else(|| {
+    parse_compound_ms(clean(text)).map(Duration::from_millis).ok_or_else(|| {
         format!(
             "{text:?} is not a duration; write a number of ms, s, m, h or d, such as 30s or 1h30m"
         )
@@ -72,11 +72,11 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a compound duration such as `1h30m` into milliseconds. The units must be in descending order.
-fn sum_of_parts(mut rest: &str) -> Option<u64> {
+fn parse_compound_ms(mut rest: &str) -> Option<u64> {
     let mut total: u64 = 0;
     let mut last = u64::MAX;
     loop {
-        let (number, after) = split(rest);
+        let (number, after) = split_number(rest);
         let end = after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len());
         let (unit, next) = after.split_at(end);
         let factor = match unit {
@@ -87,7 +87,7 @@ fn sum_of_parts(mut rest: &str) -> Option<u64> {
         if factor >= last {
             return None;
         }
-        total = total.checked_add(scaled(number, factor)?)?;
+        total = total.checked_add(scale_decimal(number, factor)?)?;
         last = factor;
         rest = next.trim_start();
         if rest.is_empty() {
@@ -118,14 +118,14 @@ pub(crate) fn clean(text: &str) -> &str {
 }
 
 /// Splits `text` into its leading number and the rest.
-fn split(text: &str) -> (&str, &str) {
+fn split_number(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     (&text[..end], text[end..].trim_start())
 }
 
 /// Multiplies the decimal `number` by `factor` and rounds down. Returns `None` for invalid input, and if a positive value would round to 0,
 /// because 0 would disable a setting that was meant to be small.
-fn scaled(number: &str, factor: u64) -> Option<u64> {
+fn scale_decimal(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if number.ends_with('.') || fraction.len() > 9 {
         return None;

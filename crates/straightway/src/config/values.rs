@@ -11,19 +11,19 @@ use super::settings::{HostHeader, OriginAddress, RouteSettings, Secret, has_host
 use super::units::{clean, size};
 
 /// Reads where to listen: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080`, or `:8080` for all addresses of the machine.
-pub(super) fn listener(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn parse_listener(text: &str) -> Result<SocketAddr, String> {
     let (host, port) = clean(text).rsplit_once(':').unwrap_or_default();
     match port.parse() {
         // On systems without IPv6, the listener takes all IPv4 addresses.
         Ok(port) if matches!(host, "" | "*") => {
             Ok(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port))
         }
-        _ => address(text),
+        _ => parse_address(text),
     }
 }
 
 /// Reads the address of a machine: `127.0.0.1:8080`, `[::1]:8080` or `localhost:8080`.
-pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn parse_address(text: &str) -> Result<SocketAddr, String> {
     let text = clean(text);
     if let Ok(address) = text.parse() {
         return Ok(address);
@@ -39,26 +39,26 @@ pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Reads a whole number.
-pub(super) fn count(text: &str) -> Result<usize, String> {
+pub(super) fn parse_count(text: &str) -> Result<usize, String> {
     clean(text).parse().map_err(|_| format!("{text:?} is not a number; write a whole number"))
 }
 
 /// Parses `fill_connections`, the maximum number of concurrent origin requests for one response body.
-pub(super) fn fill_connections(text: &str) -> Result<usize, String> {
+pub(super) fn parse_fill_connections(text: &str) -> Result<usize, String> {
     let is_allowed = |count: &usize| (1..=64).contains(count);
-    count(text)
+    parse_count(text)
         .ok()
         .filter(is_allowed)
         .ok_or_else(|| format!("{text:?} is not a number from 1 to 64"))
 }
 
 /// Parses a size in bytes. Fails if it does not fit in `T`.
-pub(super) fn size_of<T: TryFrom<u64, Error: Display>>(text: &str) -> Result<T, String> {
+pub(super) fn parse_size<T: TryFrom<u64, Error: Display>>(text: &str) -> Result<T, String> {
     T::try_from(size(text)?).map_err(|error| error.to_string())
 }
 
 /// Parses a boolean such as `yes` or `false`, ignoring case.
-pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
+pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     match &*clean(text).to_ascii_lowercase() {
         "yes" | "true" | "on" | "1" | "y" => Ok(true),
         "no" | "false" | "off" | "0" | "n" => Ok(false),
@@ -67,7 +67,11 @@ pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
 }
 
 /// Looks up `text` in `names`, ignoring case, hyphens and underscores. `what` describes the value in the error message.
-pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Result<T, String> {
+pub(super) fn parse_choice<T: Copy>(
+    text: &str,
+    what: &str,
+    names: &[(&str, T)],
+) -> Result<T, String> {
     let plain = |text: &str| clean(text).to_ascii_lowercase().replace(['-', '_'], "");
     let wanted = plain(text);
     if let Some((_, value)) = names.iter().find(|(name, _)| plain(name) == wanted) {
@@ -80,22 +84,22 @@ pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Re
 
 /// Parses `text` as a boolean or as one of `names`. A false value such as `no` gives `off`, and a true value gives `on`. If `on` is `None`,
 /// a true value is looked up in `names` like any other text.
-pub(super) fn choice_or_switch<T: Copy>(
+pub(super) fn parse_choice_or_bool<T: Copy>(
     text: &str,
     what: &str,
     names: &[(&str, T)],
     off: T,
     on: Option<T>,
 ) -> Result<T, String> {
-    match (yes_or_no(text), on) {
+    match (parse_bool(text), on) {
         (Ok(false), _) => Ok(off),
         (Ok(true), Some(on)) => Ok(on),
-        _ => choice(text, what, names),
+        _ => parse_choice(text, what, names),
     }
 }
 
 /// Parses the setting for the `Host` header sent to an origin: `origin`, `client` or a host name.
-pub(super) fn host_header(text: &str) -> Result<HostHeader, String> {
+pub(super) fn parse_host_header(text: &str) -> Result<HostHeader, String> {
     let name = match &*text.to_ascii_lowercase() {
         "origin" => return Ok(HostHeader::Origin),
         "client" => return Ok(HostHeader::Client),
@@ -108,13 +112,13 @@ pub(super) fn host_header(text: &str) -> Result<HostHeader, String> {
 }
 
 /// Parses a path. Strips a trailing carriage return left by Windows line endings, unless a file with that exact name exists.
-pub(crate) fn path(text: &str) -> PathBuf {
+pub(crate) fn parse_path(text: &str) -> PathBuf {
     let plain = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if plain == text || Path::new(text).exists() { text.into() } else { plain.into() }
 }
 
 /// Reads a text file.
-pub(super) fn text_of(path: &Path) -> Result<String, String> {
+pub(super) fn read_text(path: &Path) -> Result<String, String> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
     let text = encoding::text(&bytes).map_err(|fault| format!("{name}:{}: {fault}", fault.line))?;
@@ -122,9 +126,9 @@ pub(super) fn text_of(path: &Path) -> Result<String, String> {
 }
 
 /// Reads the token in a file: its text without the white space around it.
-pub(super) fn token(path: &Path) -> Result<Secret, String> {
+pub(super) fn load_token(path: &Path) -> Result<Secret, String> {
     let name = path.display();
-    match text_of(path)?.trim() {
+    match read_text(path)?.trim() {
         "" => Err(format!("{name} is empty; put a token of your choice in it")),
         token if token.chars().any(char::is_control) => {
             Err(format!("{name} holds more than one line; put one token in it"))
@@ -153,7 +157,7 @@ mod tests {
 
     #[test]
     fn addresses_are_read_as_people_write_them() {
-        let read = |text| listener(text).map(|address| address.to_string());
+        let read = |text| parse_listener(text).map(|address| address.to_string());
         for (text, expected) in [
             ("127.0.0.1:80", "127.0.0.1:80"),
             ("[::1]:80", "[::1]:80"),
@@ -168,7 +172,7 @@ mod tests {
             assert!(read(text).is_err_and(|why| why.contains("IP:PORT")), "{text:?}");
         }
         assert!(read("9000").is_err_and(|why| why.contains("127.0.0.1:9000")));
-        assert!(address(":80").is_err(), "nothing can be sent to all addresses");
+        assert!(parse_address(":80").is_err(), "nothing can be sent to all addresses");
     }
 
     #[test]
@@ -177,23 +181,23 @@ mod tests {
         for (text, expected) in
             [("io_uring", 1), ("io-uring", 1), ("IO_URING", 1), ("Standard\r", 2), ("auto", 3)]
         {
-            assert_eq!(choice(text, "backend", &names), Ok(expected), "{text:?}");
+            assert_eq!(parse_choice(text, "backend", &names), Ok(expected), "{text:?}");
         }
-        let refused = choice("magic", "backend", &names);
+        let refused = parse_choice("magic", "backend", &names);
         assert!(refused.is_err_and(|why| why.ends_with("choose io_uring, standard or auto")));
         for (text, expected) in [("TRUE", true), ("Yes", true), ("OFF", false), ("0\r\n", false)] {
-            assert_eq!(yes_or_no(text), Ok(expected), "{text:?}");
+            assert_eq!(parse_bool(text), Ok(expected), "{text:?}");
         }
-        assert!(yes_or_no("").is_err() && yes_or_no("maybe").is_err());
+        assert!(parse_bool("").is_err() && parse_bool("maybe").is_err());
     }
 
     #[test]
     fn a_carriage_return_is_no_part_of_a_path_unless_it_exists() {
         let dir = tempfile::tempdir().expect("a folder");
         let typed = format!("{}/a.cache\r", dir.path().display());
-        assert_eq!(path(&typed), dir.path().join("a.cache"));
+        assert_eq!(parse_path(&typed), dir.path().join("a.cache"));
         std::fs::write(&typed, "").expect("written");
-        assert_eq!(path(&typed), Path::new(&typed));
+        assert_eq!(parse_path(&typed), Path::new(&typed));
     }
 
     #[test]
@@ -202,7 +206,7 @@ mod tests {
         let file = dir.path().join("token");
         let read = |bytes: &[u8]| {
             std::fs::write(&file, bytes).expect("written");
-            token(&file).map(|token| token.expose().to_owned())
+            load_token(&file).map(|token| token.expose().to_owned())
         };
         let windows: Vec<u8> =
             "\u{feff}s3cret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();

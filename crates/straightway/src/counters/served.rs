@@ -13,13 +13,13 @@ pub(crate) const ORIGIN_STATUSES: [u16; 11] =
 
 /// Maximum number of route names with separate counters. Any further routes share one extra set of counters.
 const MAX_ROUTES: u16 = 128;
-const PLACES: usize = MAX_ROUTES as usize + 1;
+const ROUTE_SLOTS: usize = MAX_ROUTES as usize + 1;
 
 /// One network thread's counters for requests handled by routes. Only that thread writes them.
 #[derive(Debug)]
 pub(crate) struct ServedCounters {
     statuses: [[AtomicU64; ORIGIN_STATUSES.len()]; METHODS.len()],
-    routes: [RouteCounts<AtomicU64>; PLACES],
+    routes: [RouteCounts<AtomicU64>; ROUTE_SLOTS],
 }
 
 /// The request and byte counters of one route, or their sums over several routes.
@@ -59,7 +59,7 @@ impl<N: Default> Default for RouteCounts<N> {
 
 impl ServedCounters {
     pub(crate) fn count_request(&self, RouteOutcome { route, how, reason }: RouteOutcome) {
-        let counters = &self.routes[place(route)];
+        let counters = &self.routes[slot_of(route)];
         bump(&counters.requests[how as usize], 1);
         if let Some(reason) = reason {
             bump(&counters.reasons[reason as usize], 1);
@@ -74,11 +74,11 @@ impl ServedCounters {
     }
 
     pub(crate) fn count_sent(&self, RouteOutcome { route, how, .. }: RouteOutcome, bytes: u64) {
-        bump(&self.routes[place(route)].sent_bytes[how as usize], bytes);
+        bump(&self.routes[slot_of(route)].sent_bytes[how as usize], bytes);
     }
 
     pub(crate) fn add_to(&self, stats: &mut ServedStats) {
-        stats.routes.resize_with(PLACES, RouteCounts::default);
+        stats.routes.resize_with(ROUTE_SLOTS, RouteCounts::default);
         for (sums, counters) in stats.routes.iter_mut().zip(&self.routes) {
             counters.add_to(sums);
             counters.add_to(&mut stats.total);
@@ -100,14 +100,14 @@ impl RouteCounts<AtomicU64> {
 impl ServedStats {
     /// Returns the counters for `route`, and the ID that they are recorded under. That ID is [`RouteId::OTHER`] for routes beyond
     /// [`MAX_ROUTES`], which share one set of counters.
-    pub(crate) fn of(&self, route: RouteId) -> (RouteId, RouteCounts) {
+    pub(crate) fn for_route(&self, route: RouteId) -> (RouteId, RouteCounts) {
         let counted_as = if route.0 < MAX_ROUTES { route } else { RouteId::OTHER };
-        (counted_as, self.routes.get(place(route)).cloned().unwrap_or_default())
+        (counted_as, self.routes.get(slot_of(route)).cloned().unwrap_or_default())
     }
 }
 
-fn place(route: RouteId) -> usize {
-    if route.0 < MAX_ROUTES { route.0 as usize } else { PLACES - 1 }
+fn slot_of(route: RouteId) -> usize {
+    if route.0 < MAX_ROUTES { route.0 as usize } else { ROUTE_SLOTS - 1 }
 }
 
 /// An array of default values. Arrays implement `Default` only up to 32 items.
@@ -144,7 +144,9 @@ mod tests {
         assert_eq!(stats.total.requests, [2, 0, 0, 0, 0, 0, 3]);
         assert_eq!(stats.total.sent_bytes, [20, 0, 0, 0, 0, 0, 0]);
         assert_eq!((stats.total.reasons[1], stats.total.reasons.iter().sum::<u64>()), (3, 3));
-        let of = |route| (stats.of(route).0, stats.of(route).1.requests.iter().sum::<u64>());
+        let of = |route| {
+            (stats.for_route(route).0, stats.for_route(route).1.requests.iter().sum::<u64>())
+        };
         assert_eq!(of(RouteId(0)), (RouteId(0), 2));
         assert_eq!(of(RouteId(MAX_ROUTES - 1)), (RouteId(MAX_ROUTES - 1), 1));
         assert_eq!(of(RouteId(MAX_ROUTES + 7)), (RouteId::OTHER, 2));

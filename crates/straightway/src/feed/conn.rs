@@ -17,7 +17,7 @@ use super::seats::SubscriberSeat;
 /// Maximum number of fragments in a message of a subscriber.
 const MAX_FRAGMENTS: u32 = 16;
 /// The write queue length at which replies to the subscriber, such as pongs, can no longer be queued.
-const MAX_WAITING: usize = 96;
+const MAX_QUEUED_FRAMES: usize = 96;
 /// Maximum number of frames in one write.
 const MAX_SLICES: usize = 64;
 
@@ -123,7 +123,7 @@ impl SubscriberConnection {
     }
 
     /// The encoding in which the subscriber currently gets events.
-    pub(super) fn form(&self) -> EventEncoding {
+    pub(super) fn event_encoding(&self) -> EventEncoding {
         match (self.peer.encoding(), self.zstd, self.deflate) {
             (Encoding::Rkyv, true, _) => EventEncoding::Zstd,
             (Encoding::Rkyv, false, _) => EventEncoding::Rkyv,
@@ -133,7 +133,7 @@ impl SubscriberConnection {
     }
 
     /// Whether the write queue is empty.
-    pub(super) fn is_clear(&self) -> bool {
+    pub(super) fn is_queue_empty(&self) -> bool {
         self.out.is_empty()
     }
 
@@ -151,7 +151,7 @@ impl SubscriberConnection {
 
     /// Queues a frame.
     pub(super) fn queue_frame(&mut self, frame: SharedPacket) -> io::Result<()> {
-        if self.out.len() >= MAX_WAITING {
+        if self.out.len() >= MAX_QUEUED_FRAMES {
             return Err(io::Error::other("the peer sends commands but does not read the answers"));
         }
         self.out.push_back(frame);
@@ -170,7 +170,7 @@ impl SubscriberConnection {
     }
 
     /// Starts the WebSocket closing handshake after a protocol violation, and discards all further input from the peer.
-    pub(super) fn close_deaf(&mut self, code: CloseCode, reason: &str) {
+    pub(super) fn close_and_ignore_input(&mut self, code: CloseCode, reason: &str) {
         self.close(code, reason);
         if let Some(closing) = &mut self.closing {
             closing.deaf = true;
@@ -178,7 +178,7 @@ impl SubscriberConnection {
     }
 
     /// Answers the peer's close frame.
-    pub(super) fn agree(&mut self, code: Option<u16>) {
+    pub(super) fn acknowledge_close(&mut self, code: Option<u16>) {
         if let Some(closing) = &mut self.closing {
             closing.agreed = true;
             closing.deaf = true;
@@ -200,7 +200,7 @@ impl SubscriberConnection {
                 *slice = IoSlice::new(&frame[skip..]);
                 count += 1;
             }
-            let written = write(|| self.socket.write_vectored(&slices[..count]))?;
+            let written = try_write(|| self.socket.write_vectored(&slices[..count]))?;
             let Some(mut written) = written else {
                 self.blocked = true;
                 return Ok(WriteProgress::Some);
@@ -229,7 +229,7 @@ impl SubscriberConnection {
 
     /// Writes a frame, and queues any unwritten remainder without copying it. The write queue must be empty before the call.
     pub(super) fn send(&mut self, frame: &SharedPacket) -> io::Result<WriteProgress> {
-        let written = write(|| self.socket.write(frame))?;
+        let written = try_write(|| self.socket.write(frame))?;
         match written {
             Some(written) if written == frame.len() => Ok(WriteProgress::All),
             _ => {
@@ -248,13 +248,13 @@ impl SubscriberConnection {
     }
 
     /// Whether both sides have closed the connection.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.closing.is_some_and(|closing| closing.shut && closing.agreed)
     }
 }
 
 /// Runs a write, repeats it if a signal interrupts it, and returns the number of bytes written. `None` if the send buffer is full.
-fn write(mut attempt: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
+fn try_write(mut attempt: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
     loop {
         match attempt() {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),

@@ -56,7 +56,7 @@ impl Filter {
     }
 
     /// Creates the filter for a subscriber that watches HTTP requests.
-    pub(crate) fn of_requests(requests: RequestFilter) -> Self {
+    pub(crate) fn for_requests(requests: RequestFilter) -> Self {
         Self { kinds: Kind::Gap.bit(), requests: Some(requests), ..Self::default() }
     }
 
@@ -81,7 +81,7 @@ impl Filter {
         }
         let Some(subject) = slot.subject() else { return true };
         let tagged = |tag: &str| self.tags.iter().any(|wanted| wanted == tag);
-        match subject.purge() {
+        match subject.purge_scope() {
             // A purge is sent to each subscriber whose filter can match one of the purged objects.
             Some(Scope::All) => true,
             Some(Scope::Prefix) => {

@@ -110,11 +110,11 @@ impl Feed {
 
     /// Whether any WebSocket subscriber or server-sent event stream is connected.
     pub(crate) fn has_listeners(&self) -> bool {
-        self.shared.seats.taken() > 0 || self.shared.head.receiver_count() > 0
+        self.shared.seats.in_use() > 0 || self.shared.head.receiver_count() > 0
     }
 
     /// Returns the encoder that converts events to the subscribers' wire formats.
-    pub(crate) fn forms(&self) -> &EventEncoder {
+    pub(crate) fn encoder(&self) -> &EventEncoder {
         &self.shared.forms
     }
 
@@ -163,10 +163,10 @@ impl Feed {
     /// Reads up to `max_events` events from the ring buffer, starting at the offset `cursor`.
     pub(crate) fn read(&self, cursor: u64, max_events: usize) -> EventBatch {
         let ring = self.shared.ring.read();
-        let oldest = ring.oldest();
+        let oldest = ring.oldest_offset();
         let gap = (cursor < oldest).then_some((cursor, oldest));
         let start = cursor.max(oldest);
-        let slots: Vec<_> = ring.from(start).take(max_events).cloned().collect();
+        let slots: Vec<_> = ring.iter_from(start).take(max_events).cloned().collect();
         let next = start + slots.len() as u64;
         if gap.is_some() {
             count(&self.shared.counts.gaps, 1);
@@ -198,7 +198,7 @@ impl Feed {
 
     /// Returns the offset (sequence number) that the next published event will get.
     pub(crate) fn head(&self) -> u64 {
-        self.shared.ring.read().next()
+        self.shared.ring.read().next_offset()
     }
 
     /// Returns the feed's start time in Unix milliseconds. Event offsets begin again at each restart, so an offset is valid only together
@@ -214,7 +214,7 @@ impl Feed {
 
     /// Reserves capacity for one server-sent event stream, until the returned guard is dropped. Returns `None` if the stream limit is
     /// reached.
-    pub(crate) fn stream(&self) -> Option<StreamSeat> {
+    pub(crate) fn reserve_stream(&self) -> Option<StreamSeat> {
         let max_streams = self.shared.limits.max_streams as u64;
         let take = |taken: u64| (taken < max_streams).then_some(taken + 1);
         let streams = &self.shared.counts.streams;
@@ -249,7 +249,7 @@ impl Feed {
             return None;
         }
         let since = self.head();
-        self.shared.seats.take(address).map(|seat| Reserved { filter, since, seat })
+        self.shared.seats.reserve(address).map(|seat| Reserved { filter, since, seat })
     }
 
     /// Hands a subscriber over to the feed's thread.
@@ -263,7 +263,7 @@ impl Feed {
     }
 }
 
-/// A guard from [`Feed::stream`] that counts one event stream against the stream limit until it is dropped.
+/// A guard from [`Feed::reserve_stream`] that counts one event stream against the stream limit until it is dropped.
 pub(crate) struct StreamSeat(Arc<FeedState>);
 
 impl Drop for StreamSeat {

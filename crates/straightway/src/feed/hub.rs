@@ -29,9 +29,9 @@ use crate::clock::now_ms;
 /// The token of the waker. All other tokens are indexes of connections.
 pub(super) const WAKE: Token = Token(usize::MAX);
 /// Interval at which the timeouts of all subscribers are checked.
-pub(super) const SWEEP: Duration = Duration::from_secs(1);
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of subscribers served before the sockets are polled again.
-const STEP: usize = 128;
+const MAX_SUBSCRIBERS_PER_STEP: usize = 128;
 /// Maximum number of events in one write.
 const BURST_EVENTS: usize = 64;
 /// Maximum number of bytes in one write, unless a single event is longer.
@@ -39,13 +39,13 @@ const BURST_BYTES: usize = 64 * 1024;
 /// A batch of frames of at most this many bytes is copied into one contiguous buffer before it is written.
 const FLATTEN_BYTES: usize = 16 * 1024;
 /// Maximum number of consecutive writes to one subscriber.
-const BURSTS: usize = 16;
+const MAX_CONSECUTIVE_BURSTS: usize = 16;
 /// Maximum number of urgent events, such as purges, that a lagging subscriber may receive out of order, ahead of its backlog.
-const MAX_AHEAD: usize = 32;
-/// Timeout for receiving the rest of a subscriber's message, as a number of [`SWEEP`] intervals.
-const MAX_PARTIAL: u16 = 10;
+const MAX_URGENT_AHEAD: usize = 32;
+/// Timeout for receiving the rest of a subscriber's message, as a number of [`SWEEP_INTERVAL`] intervals.
+const MESSAGE_TIMEOUT_SWEEPS: u16 = 10;
 /// The timeout for the WebSocket closing handshakes at shutdown.
-const DRAIN: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of the feed's thread.
 pub(super) struct FeedHub {
@@ -98,7 +98,7 @@ impl FeedHub {
             bursts: Vec::new(),
             talkative: Vec::new(),
             scratch: vec![0; 16 * 1024],
-            next_sweep: now + SWEEP,
+            next_sweep: now + SWEEP_INTERVAL,
             drained_by: None,
         }
     }
@@ -107,7 +107,7 @@ impl FeedHub {
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(1024);
         loop {
-            if let Err(error) = self.poll.poll(&mut events, Some(self.patience()))
+            if let Err(error) = self.poll.poll(&mut events, Some(self.poll_timeout()))
                 && error.kind() != io::ErrorKind::Interrupted
             {
                 tracing::error!(%error, "polling the feed's sockets failed; the feed stops");
@@ -126,17 +126,17 @@ impl FeedHub {
                     self.serve(index);
                 }
                 if event.is_readable() || event.is_read_closed() || event.is_error() {
-                    self.listen(index);
+                    self.read_messages(index);
                 }
             }
             for index in std::mem::take(&mut self.talkative) {
-                self.listen(index);
+                self.read_messages(index);
             }
-            self.welcome();
+            self.accept_subscribers();
             self.step();
             let now = Instant::now();
             if now >= self.next_sweep {
-                self.next_sweep = now + SWEEP;
+                self.next_sweep = now + SWEEP_INTERVAL;
                 self.sweep();
             }
             if self.is_drained(now) {
@@ -146,7 +146,7 @@ impl FeedHub {
     }
 
     /// Returns the poll timeout: the time until the next delivery round or timeout check.
-    fn patience(&self) -> Duration {
+    fn poll_timeout(&self) -> Duration {
         let now = Instant::now();
         if self.pass.is_some() || !self.talkative.is_empty() {
             return Duration::ZERO;
@@ -171,7 +171,7 @@ impl FeedHub {
         }
         let Some(at) = self.pass else { return };
         self.catch_up();
-        let end = (at + STEP).min(self.conns.len());
+        let end = (at + MAX_SUBSCRIBERS_PER_STEP).min(self.conns.len());
         for index in at..end {
             self.serve(index);
         }
@@ -185,7 +185,7 @@ impl FeedHub {
     pub(super) fn catch_up(&mut self) {
         if self.view.catch_up(&self.shared.ring.read()) {
             self.bursts.clear();
-            self.filters.forget_before(self.view.oldest());
+            self.filters.forget_before(self.view.oldest_offset());
         }
     }
 
@@ -203,37 +203,38 @@ impl FeedHub {
         outcome: io::Result<()>,
     ) {
         match outcome {
-            Ok(()) if !conn.is_over() => self.conns[index] = Some(conn),
-            Ok(()) => self.let_go(index, *conn),
+            Ok(()) if !conn.is_closed() => self.conns[index] = Some(conn),
+            Ok(()) => self.remove_subscriber(index, *conn),
             Err(error) => {
                 tracing::debug!(%error, "a subscriber is gone");
-                self.let_go(index, *conn);
+                self.remove_subscriber(index, *conn);
             }
         }
     }
 
-    fn let_go(&mut self, index: usize, mut conn: SubscriberConnection) {
+    fn remove_subscriber(&mut self, index: usize, mut conn: SubscriberConnection) {
         drop(self.poll.registry().deregister(&mut conn.socket));
-        self.filters.leave(conn.filter);
+        self.filters.release(conn.filter);
         self.free.push(index);
     }
 
     pub(super) fn pump(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
-        for _ in 0..BURSTS {
+        for _ in 0..MAX_CONSECUTIVE_BURSTS {
             if conn.blocked {
                 return Ok(());
             }
-            if (!conn.is_clear() || conn.closing.is_some()) && conn.flush()? == WriteProgress::Some
+            if (!conn.is_queue_empty() || conn.closing.is_some())
+                && conn.flush()? == WriteProgress::Some
             {
                 return Ok(());
             }
             if conn.closing.is_some() {
                 return Ok(());
             }
-            if self.tell_gap(conn)? || self.overtake(conn)? {
+            if self.handle_lag(conn)? || self.send_urgent_ahead(conn)? {
                 continue;
             }
-            if conn.cursor < self.view.next() {
+            if conn.cursor < self.view.next_offset() {
                 self.send_burst(conn)?;
             } else {
                 conn.may_lag = self.shared.limits.max_lag;
@@ -243,12 +244,12 @@ impl FeedHub {
             }
         }
         // It is far behind and reads fast. Serve others first.
-        self.hear_again(conn);
+        self.reschedule(conn);
         Ok(())
     }
 
     /// Queues `conn` to be served again in the next iteration of the event loop.
-    pub(super) fn hear_again(&mut self, conn: &mut SubscriberConnection) {
+    pub(super) fn reschedule(&mut self, conn: &mut SubscriberConnection) {
         if !std::mem::replace(&mut conn.talkative, true) {
             self.talkative.push(conn.index);
         }
@@ -256,9 +257,9 @@ impl FeedHub {
 
     /// Handles a subscriber that lags too far or whose next event has been dropped. Either skips ahead and reports the missed events, or
     /// disconnects it, as its `on_lag` says. Returns `false` if neither was needed.
-    fn tell_gap(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
-        let oldest = self.view.oldest();
-        let next = self.view.next();
+    fn handle_lag(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
+        let oldest = self.view.oldest_offset();
+        let next = self.view.next_offset();
         let lagging = next.saturating_sub(conn.cursor) > conn.may_lag;
         if conn.cursor >= oldest && !lagging {
             return Ok(false);
@@ -289,14 +290,14 @@ impl FeedHub {
         let message = forms.encoder.encode(stamp, &gap).map_err(io::Error::other)?;
         let slot = EventSlot::new(message, Kind::Gap, self.shared.started.elapsed(), forms);
         let slot = slot.map_err(io::Error::other)?;
-        conn.queue_frame(slot.frame(conn.form(), forms).clone())
+        conn.queue_frame(slot.frame(conn.event_encoding(), forms).clone())
     }
 
     /// Sends a lagging subscriber the next urgent event, such as a purge, ahead of its backlog. Does so only if that event is more than
     /// [`BURST_EVENTS`] events away. Returns `true` if it processed an event, even one that the subscriber's filter rejects.
-    fn overtake(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
+    fn send_urgent_ahead(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let soon = conn.cursor + BURST_EVENTS as u64;
-        if self.view.next() <= soon || conn.ahead.len() == MAX_AHEAD {
+        if self.view.next_offset() <= soon || conn.ahead.len() == MAX_URGENT_AHEAD {
             return Ok(false);
         }
         let beyond = soon.max(conn.ahead_to);
@@ -306,8 +307,8 @@ impl FeedHub {
             conn.ahead.push(slot.offset);
             count(&self.shared.counts.overtaken, 1);
             let forms = &self.shared.forms;
-            let frame = slot.ahead(forms).map_err(io::Error::other)?;
-            conn.queue_frame(frame.frame(conn.form(), forms).clone())?;
+            let frame = slot.out_of_order_copy(forms).map_err(io::Error::other)?;
+            conn.queue_frame(frame.frame(conn.event_encoding(), forms).clone())?;
         }
         Ok(true)
     }
@@ -315,7 +316,7 @@ impl FeedHub {
     fn send_burst(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
         let start = conn.cursor;
         let filter = conn.filter;
-        let form = conn.form();
+        let form = conn.event_encoding();
         // A subscriber that received an urgent event early cannot share a burst until its cursor has passed that event.
         conn.ahead.retain(|offset| *offset >= start);
         let alone = !conn.ahead.is_empty();
@@ -328,7 +329,7 @@ impl FeedHub {
         let burst = if let Some(known) = known {
             &self.bursts[known]
         } else {
-            let burst = self.gather(start, filter, form, &conn.ahead);
+            let burst = self.build_burst(start, filter, form, &conn.ahead);
             if alone {
                 made = burst;
                 &made
@@ -356,7 +357,13 @@ impl FeedHub {
 
     /// Builds the batch for one write from the events that `filter` accepts, beginning at the offset `start`. Skips expired events, and the
     /// offsets in `ahead`, which were already sent out of order.
-    fn gather(&mut self, start: u64, filter: u32, form: EventEncoding, ahead: &[u64]) -> Burst {
+    fn build_burst(
+        &mut self,
+        start: u64,
+        filter: u32,
+        form: EventEncoding,
+        ahead: &[u64],
+    ) -> Burst {
         let mut burst = Burst {
             start,
             filter,
@@ -369,7 +376,7 @@ impl FeedHub {
         };
         let now_ms = now_ms();
         let mut bytes = 0;
-        for slot in self.view.from(start) {
+        for slot in self.view.iter_from(start) {
             let overtaken = ahead.contains(&slot.offset);
             let expired = slot.expires_ms.is_some_and(|end| now_ms >= end);
             if expired {
@@ -426,7 +433,7 @@ impl FeedHub {
             count(&self.shared.counts.expired, 1);
             return Ok(false);
         }
-        let frame = slot.frame(conn.form(), &self.shared.forms);
+        let frame = slot.frame(conn.event_encoding(), &self.shared.forms);
         count(&self.shared.counts.writes, 1);
         count(&self.shared.counts.deliveries, 1);
         count(&self.shared.counts.sent_bytes, frame.len() as u64);
@@ -440,9 +447,9 @@ impl FeedHub {
         let seconds = |time: Duration| u16::try_from(time.as_secs().max(1)).unwrap_or(u16::MAX);
         let heartbeat = seconds(limits.heartbeat);
         let patience = seconds(limits.pong_timeout);
-        let full = self.full_budget();
+        let full = self.max_command_budget();
         let step = u16::try_from(limits.commands_per_second).unwrap_or(u16::MAX).max(1);
-        let head = self.view.next();
+        let head = self.view.next_offset();
         if self.is_empty() {
             // Without subscribers, the old events need not be kept.
             self.view = RingView::default();
@@ -457,10 +464,10 @@ impl FeedHub {
             let outcome = if let Some(closing) = &mut conn.closing {
                 closing.sweeps_left = closing.sweeps_left.saturating_sub(1);
                 if closing.sweeps_left == 0 { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
-            } else if conn.seat.permit.as_ref().is_some_and(FeedPermit::is_withdrawn) {
+            } else if conn.seat.permit.as_ref().is_some_and(FeedPermit::is_revoked) {
                 conn.close(CloseCode::Policy, "the token was withdrawn");
                 self.pump(&mut conn)
-            } else if conn.partial_for > MAX_PARTIAL {
+            } else if conn.partial_for > MESSAGE_TIMEOUT_SWEEPS {
                 count(&self.shared.counts.violations, 1);
                 conn.close(CloseCode::Policy, "the message took too long to arrive");
                 self.pump(&mut conn)
@@ -479,7 +486,7 @@ impl FeedHub {
         }
     }
 
-    pub(super) fn full_budget(&self) -> u16 {
+    pub(super) fn max_command_budget(&self) -> u16 {
         u16::try_from(self.shared.limits.commands_per_second.saturating_mul(2)).unwrap_or(u16::MAX)
     }
 
@@ -489,7 +496,7 @@ impl FeedHub {
             return false;
         }
         let Some(by) = self.drained_by else {
-            self.drained_by = Some(now + DRAIN);
+            self.drained_by = Some(now + DRAIN_TIMEOUT);
             for index in 0..self.conns.len() {
                 let Some(mut conn) = self.conns[index].take() else { continue };
                 // Different pauses, so that not all subscribers reconnect at once.

@@ -14,13 +14,13 @@ pub(crate) struct FeedObserver(pub(super) Arc<FeedState>);
 
 impl FeedObserver {
     /// Publishes `event`, with its `node` field set to this node's name.
-    pub(crate) fn tell(&self, event: &EventRef<'_>) {
+    pub(crate) fn publish(&self, event: &EventRef<'_>) {
         let event = EventRef { node: &self.0.node, ..*event };
         self.0.publish(&event, OBJECT_PRIORITY, 0);
     }
 
     /// Publishes a purge event as urgent, so that it can be delivered ahead of a subscriber's backlog.
-    pub(crate) fn tell_purge(&self, key: &str, scope: Scope) {
+    pub(crate) fn publish_purge(&self, key: &str, scope: Scope) {
         let event =
             EventRef { kind: Kind::Purged, key, scope, node: &self.0.node, ..EventRef::default() };
         self.0.publish(&event, URGENT_PRIORITY, 0);
@@ -50,7 +50,7 @@ impl Observer for FeedObserver {
             Removal::Expired => Kind::Expired,
             _ => Kind::Evicted,
         };
-        self.tell(&EventRef { kind, key, ..EventRef::default() });
+        self.publish(&EventRef { kind, key, ..EventRef::default() });
     }
 
     fn purged(&self, what: &Purge) {
@@ -60,6 +60,6 @@ impl Observer for FeedObserver {
             Purge::Tag(tag) => (tag.as_str(), Scope::Tag),
             _ => ("", Scope::All),
         };
-        self.tell_purge(key, scope);
+        self.publish_purge(key, scope);
     }
 }

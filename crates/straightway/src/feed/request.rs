@@ -44,7 +44,7 @@ pub(crate) struct RequestEvent {
 impl RequestEvent {
     /// Redacts secrets in the target, and truncates the client-supplied strings. Filters run on the redacted event, so a watcher cannot
     /// guess a secret by trying prefixes.
-    pub(super) fn fit_to_show(mut self) -> Self {
+    pub(super) fn redact_and_truncate(mut self) -> Self {
         let cut = |text: &str, max_bytes| text[..text.floor_char_boundary(max_bytes)].to_owned();
         // Encodes all but printable ASCII, because some terminals obey control characters that JSON does not escape.
         let target = utf8_percent_encode(&redacted(&self.target), CONTROLS).to_string();
@@ -63,7 +63,7 @@ impl RequestEvent {
     }
 
     /// The bytes of memory that the event takes.
-    pub(super) fn weight(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         let texts = [
             Some(&self.method),
             self.host.as_ref(),
@@ -105,12 +105,15 @@ impl RequestFilter {
         }
         let start = (!prefix.is_empty()).then_some(b'/');
         let mut results: Vec<_> =
-            results.iter().map(|name| result_named(name)).collect::<Result<_, _>>()?;
+            results.iter().map(|name| parse_result(name)).collect::<Result<_, _>>()?;
         results.sort_unstable();
         results.dedup();
         Ok(Self {
             prefix: start.into_iter().chain(percent_decode_str(path)).collect(),
-            statuses: statuses.iter().map(|text| statuses_of(text)).collect::<Result<_, _>>()?,
+            statuses: statuses
+                .iter()
+                .map(|text| parse_status_range(text))
+                .collect::<Result<_, _>>()?,
             results,
             is_admin: false,
         })
@@ -126,7 +129,7 @@ impl RequestFilter {
 }
 
 /// Parses a status such as `404`, or a class such as `5xx`, into a range of statuses.
-fn statuses_of(text: &str) -> Result<RangeInclusive<u16>, String> {
+fn parse_status_range(text: &str) -> Result<RangeInclusive<u16>, String> {
     let digit = |byte: u8| u16::from(byte - b'0');
     match *text.as_bytes() {
         [class @ b'1'..=b'5', b'x' | b'X', b'x' | b'X'] => {
@@ -142,7 +145,7 @@ fn statuses_of(text: &str) -> Result<RangeInclusive<u16>, String> {
     }
 }
 
-fn result_named(name: &str) -> Result<&'static str, String> {
+fn parse_result(name: &str) -> Result<&'static str, String> {
     let known = Served::ALL.map(Served::name);
     let found = known.into_iter().find(|known| *known == name);
     found.ok_or_else(|| format!("{name:?} is no result; choose from {}", known.join(", ")))
@@ -162,7 +165,7 @@ mod tests {
         let target = "/a%20b/c?v=1&sig=s3cret".to_owned();
         let request =
             RequestEvent { target, status: 404, result: Some("miss"), ..RequestEvent::default() };
-        let request = request.fit_to_show();
+        let request = request.redact_and_truncate();
         for (prefix, statuses, results, is_accepted) in [
             ("", "", "", true),
             ("/a b/", "404", "miss", true),
@@ -196,9 +199,9 @@ mod tests {
         let method = long.clone();
         let host = Some(long.clone());
         let request = RequestEvent { method, host, target: long, ..RequestEvent::default() };
-        let request = request.fit_to_show();
+        let request = request.redact_and_truncate();
         assert_eq!(request.target.len(), MAX_TARGET_BYTES);
         assert!(request.target.starts_with("/%C2%9B") && request.target.is_ascii());
-        assert!(request.weight() < 3000);
+        assert!(request.memory_bytes() < 3000);
     }
 }

@@ -19,7 +19,7 @@ const MAX_LAG: u64 = 4096;
 
 impl Feed {
     /// Returns the companion feed for HTTP request events, and starts it on first use. Returns `Ok(None)` if the node is stopping.
-    pub(crate) fn of_requests(&self) -> Result<Option<Arc<Self>>, FeedError> {
+    pub(crate) fn request_feed(&self) -> Result<Option<Arc<Self>>, FeedError> {
         let _starting = self.starting.lock();
         if self.is_stopping() {
             return Ok(None);
@@ -52,12 +52,12 @@ impl Feed {
     /// Publishes a finished HTTP request if it matches the filter of any watching client. Never waits for a client.
     pub(crate) fn publish_request(&self, request: RequestEvent) {
         let Some(feed) = self.requests.get() else { return };
-        let request = request.fit_to_show();
-        if self.watchers.want(&request) {
+        let request = request.redact_and_truncate();
+        if self.watchers.any_accepts(&request) {
             feed.shared.publish_request(request.clone());
         }
         let request = request.without_client();
-        if self.watchers.want(&request) {
+        if self.watchers.any_accepts(&request) {
             feed.shared.publish_request(request);
         }
     }

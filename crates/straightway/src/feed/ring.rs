@@ -116,7 +116,7 @@ impl EventEncoder {
 }
 
 /// Minimum length of a JSON message to compress. Shorter messages hardly shrink, because each is compressed independently.
-const DEFLATE_FROM: usize = 1024;
+const MIN_DEFLATE_BYTES: usize = 1024;
 
 impl EventSlot {
     /// Creates a ring buffer entry by wrapping the rkyv-encoded `message` in a WebSocket frame. `at` is the time since the feed started.
@@ -174,7 +174,7 @@ impl EventSlot {
     pub(crate) fn len(&self) -> usize {
         match &self.content {
             SlotContent::Archive(_) => self.frame.len(),
-            SlotContent::Request(request) => request.event.weight(),
+            SlotContent::Request(request) => request.event.memory_bytes(),
         }
     }
 
@@ -213,7 +213,7 @@ impl EventSlot {
 
     /// Returns a copy of the event that is flagged for out-of-order delivery. The flag tells the subscriber not to advance its position to
     /// this offset.
-    pub(crate) fn ahead(&self, forms: &EventEncoder) -> Result<&EventSlot, CodecError> {
+    pub(crate) fn out_of_order_copy(&self, forms: &EventEncoder) -> Result<&EventSlot, CodecError> {
         let SlotContent::Archive(kind) = self.content else { return Ok(self) };
         if let Some(ahead) = self.ahead.get() {
             return Ok(ahead);
@@ -238,7 +238,7 @@ impl EventSlot {
 
     fn make_deflated(&self, forms: &EventEncoder) -> Result<Option<SharedPacket>, CodecError> {
         let text = self.text(forms);
-        if text.len() < DEFLATE_FROM {
+        if text.len() < MIN_DEFLATE_BYTES {
             return Ok(None);
         }
         count(&forms.deflated, 1);
@@ -336,7 +336,7 @@ impl<'a> EventSubject<'a> {
     }
 
     /// The scope of the purge, which determines the meaning of `key`, if this event is a purge.
-    pub(crate) fn purge(self) -> Option<Scope> {
+    pub(crate) fn purge_scope(self) -> Option<Scope> {
         let scope = match self.0.scope {
             straightway_codec::event::ArchivedScope::Key => Scope::Key,
             straightway_codec::event::ArchivedScope::Prefix => Scope::Prefix,
@@ -413,12 +413,12 @@ impl EventRing {
     }
 
     /// Returns the offset (sequence number) that the next event will get.
-    pub(crate) fn next(&self) -> u64 {
+    pub(crate) fn next_offset(&self) -> u64 {
         self.next
     }
 
     /// The offset of the oldest retained event. If the ring is empty, the offset that the next event will get.
-    pub(crate) fn oldest(&self) -> u64 {
+    pub(crate) fn oldest_offset(&self) -> u64 {
         self.next - self.slots.len() as u64
     }
 
@@ -442,8 +442,8 @@ impl EventRing {
     }
 
     /// Iterates over the buffered events, starting at `offset`.
-    pub(crate) fn from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
-        let skip = offset.saturating_sub(self.oldest());
+    pub(crate) fn iter_from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
+        let skip = offset.saturating_sub(self.oldest_offset());
         self.slots.iter().skip(usize::try_from(skip).unwrap_or(usize::MAX))
     }
 

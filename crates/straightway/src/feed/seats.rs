@@ -26,7 +26,7 @@ pub(super) struct SubscriberSeats {
 pub(crate) struct FeedPermit(pub(crate) std::sync::Weak<()>);
 
 impl FeedPermit {
-    pub(crate) fn is_withdrawn(&self) -> bool {
+    pub(crate) fn is_revoked(&self) -> bool {
         self.0.strong_count() == 0
     }
 }
@@ -55,12 +55,12 @@ impl SubscriberSeats {
     }
 
     /// The number of subscribers.
-    pub(super) fn taken(&self) -> usize {
+    pub(super) fn in_use(&self) -> usize {
         self.taken.load(Ordering::Relaxed)
     }
 
     /// Reserves capacity for a subscriber from `address`. Returns `None` if a subscriber limit is reached.
-    pub(super) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberSeat> {
+    pub(super) fn reserve(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberSeat> {
         let take = |taken: usize| (taken < self.limit).then_some(taken + 1);
         if self.taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err() {
             count(&self.refused, 1);

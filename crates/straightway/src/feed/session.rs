@@ -13,32 +13,32 @@ use straightway_codec::{Codec, CodecError, Encoding, Envelope, FallbackReason, J
 use super::conn::SubscriberConnection;
 use super::counts::count;
 use super::filter::Filter;
-use super::hub::{FeedHub, SWEEP};
+use super::hub::{FeedHub, SWEEP_INTERVAL};
 use super::limits::FeedLimits;
 use super::subscriber::{JoiningSubscriber, Subscriber};
 use crate::clock::now_ms;
 
 /// Maximum number of consecutive reads from one socket.
-const READS: usize = 4;
+const MAX_CONSECUTIVE_READS: usize = 4;
 /// Size of a subscriber's send buffer in the kernel.
 const SEND_BUFFER_BYTES: usize = 128 * 1024;
 
 impl FeedHub {
     /// Adds new subscribers.
-    pub(super) fn welcome(&mut self) {
+    pub(super) fn accept_subscribers(&mut self) {
         let joining = self.shared.joining.lock().as_mut().map(std::mem::take).unwrap_or_default();
         if joining.is_empty() {
             return;
         }
         self.catch_up();
         for joining in joining {
-            if let Err(error) = self.take_in(joining) {
+            if let Err(error) = self.add_subscriber(joining) {
                 tracing::debug!(%error, "a new subscriber could not be added");
             }
         }
     }
 
-    fn take_in(&mut self, joining: JoiningSubscriber) -> io::Result<()> {
+    fn add_subscriber(&mut self, joining: JoiningSubscriber) -> io::Result<()> {
         let JoiningSubscriber { subscriber, filter, since, seat } = joining;
         let Subscriber { stream, unread, agreed, deflate, mut wanted } = subscriber;
         if wanted.from.is_none() {
@@ -48,7 +48,7 @@ impl FeedHub {
         stream.set_nonblocking(true)?;
         // Otherwise a short reply would wait for the acknowledgement of the one before.
         stream.set_nodelay(true)?;
-        bound_kernel(&stream, &self.shared.limits)?;
+        set_socket_limits(&stream, &self.shared.limits)?;
         let mut socket = TcpStream::from_std(stream);
         let index = self.free.pop().unwrap_or_else(|| {
             self.conns.push(None);
@@ -69,8 +69,8 @@ impl FeedHub {
             max_message,
             seat,
         );
-        conn.budget = self.full_budget();
-        conn.filter = self.filters.enter(filter);
+        conn.budget = self.max_command_budget();
+        conn.filter = self.filters.acquire(filter);
         if self.drained_by.is_some() {
             conn.close(CloseCode::Restart, "the node stops; come back in a second");
         }
@@ -87,24 +87,24 @@ impl FeedHub {
         unread: Bytes,
     ) -> io::Result<()> {
         if encoding == Encoding::Rkyv {
-            let next = self.view.next();
+            let next = self.view.next_offset();
             let head = wanted.from.map_or(next, |from| from.min(next));
-            let hello = self.hello(head).map_err(io::Error::other)?;
+            let hello = self.encode_hello(head).map_err(io::Error::other)?;
             conn.queue_frame(hello)?;
         }
-        self.place(conn, wanted)?;
+        self.seek_cursor(conn, wanted)?;
         let mut unread = Vec::from(unread);
-        self.hear(conn, &mut unread);
+        self.handle_input(conn, &mut unread);
         self.pump(conn)
     }
 
     /// Moves the subscriber's cursor to its requested position. If events from that position are no longer available, notifies the
     /// subscriber and returns `false`.
-    fn place(&self, conn: &mut SubscriberConnection, wanted: &Subscribe) -> io::Result<bool> {
+    fn seek_cursor(&self, conn: &mut SubscriberConnection, wanted: &Subscribe) -> io::Result<bool> {
         conn.on_lag = wanted.on_lag;
         conn.may_lag = self.shared.limits.max_lag;
-        let oldest = self.view.oldest();
-        let next = self.view.next();
+        let oldest = self.view.oldest_offset();
+        let next = self.view.next_offset();
         let Some(from) = wanted.from else {
             conn.cursor = next;
             return Ok(true);
@@ -127,7 +127,7 @@ impl FeedHub {
         Ok(true)
     }
 
-    fn hello(&self, head: u64) -> Result<SharedPacket, CodecError> {
+    fn encode_hello(&self, head: u64) -> Result<SharedPacket, CodecError> {
         let shared = &self.shared;
         let encode = || {
             let types = shared.registry.types().map(|info| TypeEntry {
@@ -141,7 +141,7 @@ impl FeedHub {
                 node: shared.node.clone(),
                 epoch: shared.epoch,
                 head,
-                oldest: self.view.oldest(),
+                oldest: self.view.oldest_offset(),
                 heartbeat_ms: u32::try_from(millis).unwrap_or(u32::MAX),
                 max_message: u32::try_from(shared.limits.max_message).unwrap_or(u32::MAX),
                 dictionary: straightway_codec::compress::EVENTS.number(),
@@ -153,26 +153,26 @@ impl FeedHub {
             Ok(message)
         };
         // All subscribers that join before the next event get the same greeting.
-        shared.forms.encoder.cached::<Hello>(head, SWEEP, encode)
+        shared.forms.encoder.cached::<Hello>(head, SWEEP_INTERVAL, encode)
     }
 
     /// Reads messages from a subscriber.
-    pub(super) fn listen(&mut self, index: usize) {
+    pub(super) fn read_messages(&mut self, index: usize) {
         let Some(mut conn) = self.conns.get_mut(index).and_then(Option::take) else { return };
         conn.talkative = false;
         let mut scratch = std::mem::take(&mut self.scratch);
         let mut outcome = Ok(());
         let mut reads = 0;
         loop {
-            if reads == READS {
-                self.hear_again(&mut conn);
+            if reads == MAX_CONSECUTIVE_READS {
+                self.reschedule(&mut conn);
                 break;
             }
             reads += 1;
             match conn.socket.read(&mut scratch) {
                 // The connection is closing. Its queue is sent first.
                 Ok(0) if conn.closing.is_some() => {
-                    conn.agree(None);
+                    conn.acknowledge_close(None);
                     break;
                 }
                 Ok(0) => {
@@ -182,7 +182,7 @@ impl FeedHub {
                 // Input after the close frame is read and discarded. Otherwise the system would reset the connection, and the
                 // peer might lose the reason.
                 Ok(_) if conn.closing.is_some_and(|closing| closing.deaf) => {}
-                Ok(read) => self.hear(&mut conn, &mut scratch[..read]),
+                Ok(read) => self.handle_input(&mut conn, &mut scratch[..read]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -197,7 +197,7 @@ impl FeedHub {
     }
 
     /// Parses and handles received bytes.
-    fn hear(&mut self, conn: &mut SubscriberConnection, bytes: &mut [u8]) {
+    fn handle_input(&mut self, conn: &mut SubscriberConnection, bytes: &mut [u8]) {
         conn.silent_for = 0;
         conn.pinged = false;
         let mut at = 0;
@@ -207,7 +207,7 @@ impl FeedHub {
             let read = reader.read(&mut bytes[at..]);
             let (taken, verdict) = match read {
                 Ok((taken, None)) => (taken, Ok(())),
-                Ok((taken, Some(incoming))) => (taken, self.answer(conn, &incoming)),
+                Ok((taken, Some(incoming))) => (taken, self.handle_message(conn, &incoming)),
                 Err(violation) => (bytes.len() - at, Err(violation)),
             };
             conn.reader = reader;
@@ -215,13 +215,13 @@ impl FeedHub {
             if let Err(violation) = verdict {
                 count(&self.shared.counts.violations, 1);
                 tracing::debug!(%violation, "a subscriber broke the protocol");
-                conn.close_deaf(violation.code, violation.what);
+                conn.close_and_ignore_input(violation.code, violation.what);
                 return;
             }
         }
     }
 
-    fn answer(
+    fn handle_message(
         &mut self,
         conn: &mut SubscriberConnection,
         incoming: &Incoming<'_>,
@@ -232,7 +232,7 @@ impl FeedHub {
         let (code, what) = match incoming {
             Incoming::Pong(_) => return Ok(()),
             Incoming::Close(why) => {
-                conn.agree(why.map(|(code, _)| code));
+                conn.acknowledge_close(why.map(|(code, _)| code));
                 return Ok(());
             }
             Incoming::Ping(_) => (CloseCode::Policy, "too many pings"),
@@ -241,14 +241,18 @@ impl FeedHub {
         conn.budget = conn.budget.checked_sub(1).ok_or(Violation { code, what })?;
         match incoming {
             Incoming::Ping(payload) => conn.queue(Opcode::Pong, payload),
-            Incoming::Text(text) => self.command_text(conn, text),
-            Incoming::Binary(bytes) => self.command(conn, bytes),
+            Incoming::Text(text) => self.handle_text_command(conn, text),
+            Incoming::Binary(bytes) => self.handle_binary_command(conn, bytes),
             Incoming::Pong(_) | Incoming::Close(_) => Ok(()),
         }
         .map_err(|_| Violation { code: CloseCode::Policy, what: "the answers are not read" })
     }
 
-    fn command_text(&mut self, conn: &mut SubscriberConnection, text: &str) -> io::Result<()> {
+    fn handle_text_command(
+        &mut self,
+        conn: &mut SubscriberConnection,
+        text: &str,
+    ) -> io::Result<()> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Command {
@@ -271,7 +275,11 @@ impl FeedHub {
     }
 
     /// Validates and handles an rkyv-encoded command from a subscriber. An invalid command gets a reply in JSON.
-    fn command(&mut self, conn: &mut SubscriberConnection, bytes: &[u8]) -> io::Result<()> {
+    fn handle_binary_command(
+        &mut self,
+        conn: &mut SubscriberConnection,
+        bytes: &[u8],
+    ) -> io::Result<()> {
         let shared = self.shared.clone();
         let pool = shared.forms.encoder.pool();
         let limit = shared.limits.max_message;
@@ -308,8 +316,8 @@ impl FeedHub {
                 return self.reply(conn, id, refused, encoding);
             }
         };
-        let entered = self.filters.enter(filter);
-        self.filters.leave(std::mem::replace(&mut conn.filter, entered));
+        let entered = self.filters.acquire(filter);
+        self.filters.release(std::mem::replace(&mut conn.filter, entered));
         conn.stats_seen = 0;
         conn.ahead_to = 0;
         let resumed = if wanted.from.is_none() {
@@ -318,7 +326,7 @@ impl FeedHub {
             true
         } else {
             conn.ahead.clear();
-            self.place(conn, wanted)?
+            self.seek_cursor(conn, wanted)?
         };
         let epoch = self.shared.epoch;
         self.reply(
@@ -355,7 +363,7 @@ impl FeedHub {
 
 /// Limits the send buffer and the TCP retransmission time of a subscriber's socket. By default, the kernel may buffer megabytes for a peer
 /// that does not read, and retransmit for 15 minutes to a dead peer.
-fn bound_kernel(stream: &StdTcpStream, limits: &FeedLimits) -> io::Result<()> {
+fn set_socket_limits(stream: &StdTcpStream, limits: &FeedLimits) -> io::Result<()> {
     rustix::net::sockopt::set_socket_send_buffer_size(stream, SEND_BUFFER_BYTES)?;
     crate::sys::set_user_timeout(stream, limits.heartbeat.saturating_add(limits.pong_timeout))
 }

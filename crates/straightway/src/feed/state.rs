@@ -57,7 +57,7 @@ impl FeedState {
     /// Encodes `event`, appends it to the ring buffer and wakes the readers. Never waits for a subscriber.
     pub(super) fn publish(&self, event: &EventRef<'_>, priority: u8, ttl_ms: u32) {
         let mut ring = self.ring.write();
-        let offset = ring.next();
+        let offset = ring.next_offset();
         let stamp = Stamp { priority, ttl_ms, offset, time_us: now_us() };
         let message = self.forms.encoder.encode_as::<Event, _>(stamp, event.size_hint(), event);
         let slot = message.and_then(|message| {
@@ -71,7 +71,7 @@ impl FeedState {
             }
         }
         drop(ring);
-        self.announce(offset);
+        self.notify_readers(offset);
     }
 
     /// Appends a request event without encoding it. Encoding is deferred to the first reader, to keep that work off the network thread.
@@ -80,23 +80,23 @@ impl FeedState {
             Box::new(FinishedRequest { timestamp: now_ms(), node: self.node.clone(), event });
         let at = self.started.elapsed();
         let mut ring = self.ring.write();
-        let offset = ring.next();
+        let offset = ring.next_offset();
         ring.push(
             Arc::new(EventSlot::unencoded(offset, SlotContent::Request(request), at, &self.forms)),
             &self.forms,
         );
         drop(ring);
-        self.announce(offset);
+        self.notify_readers(offset);
     }
 
     /// Counts a new event, and wakes its readers.
-    fn announce(&self, offset: u64) {
+    fn notify_readers(&self, offset: u64) {
         count(&self.counts.events, 1);
         self.head.send_if_modified(|head| {
             *head = offset + 1;
             self.head.receiver_count() > 0
         });
-        if self.seats.taken() > 0 {
+        if self.seats.in_use() > 0 {
             self.wake();
         }
     }
@@ -104,7 +104,7 @@ impl FeedState {
     pub(super) fn publish_stats(&self, stats: &Stats) {
         // The offset of the next event. Statistics have no offset of their own, and are only sent after all events before this
         // one.
-        let offset = self.ring.read().next();
+        let offset = self.ring.read().next_offset();
         let stamp = Stamp { priority: 0, ttl_ms: STATS_TTL_MS, offset, time_us: now_us() };
         let message = self.forms.encoder.encode(stamp, stats);
         match message.and_then(|message| {
@@ -117,7 +117,7 @@ impl FeedState {
         }
         self.stats_version.fetch_add(1, Ordering::AcqRel);
         self.head.send_modify(|_| {});
-        if self.seats.taken() > 0 {
+        if self.seats.in_use() > 0 {
             self.wake();
         }
     }
@@ -127,11 +127,11 @@ impl FeedState {
         let counts = &self.counts;
         let (history_events, history_bytes, head) = {
             let ring = self.ring.read();
-            (ring.len() as u64, ring.bytes() as u64, ring.next())
+            (ring.len() as u64, ring.bytes() as u64, ring.next_offset())
         };
         let fallback = self.fallback.stats();
         FeedStats {
-            subscribers: self.seats.taken() as u64,
+            subscribers: self.seats.in_use() as u64,
             streams: read(&counts.streams),
             head,
             events: read(&counts.events),

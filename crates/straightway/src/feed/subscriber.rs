@@ -46,7 +46,7 @@ pub struct Reserved {
 
 impl Reserved {
     /// The offset of the first event that the subscriber will get, unless it asks for earlier ones.
-    pub(crate) fn since(&self) -> u64 {
+    pub(crate) fn start_offset(&self) -> u64 {
         self.since
     }
 
@@ -56,7 +56,7 @@ impl Reserved {
     }
 
     /// Keeps `watcher` registered for as long as the subscriber is connected.
-    pub(crate) fn keep(&mut self, watcher: Option<RequestWatcher>) {
+    pub(crate) fn set_watcher(&mut self, watcher: Option<RequestWatcher>) {
         self.seat.watcher = watcher.map(Box::new);
     }
 }

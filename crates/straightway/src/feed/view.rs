@@ -19,11 +19,11 @@ pub(super) struct RingView {
 impl RingView {
     /// Updates this view to match `ring`. Returns whether anything changed.
     pub(super) fn catch_up(&mut self, ring: &EventRing) -> bool {
-        let oldest = ring.oldest();
-        let next = ring.next();
-        let changed = next != self.next || oldest != self.oldest();
+        let oldest = ring.oldest_offset();
+        let next = ring.next_offset();
+        let changed = next != self.next || oldest != self.oldest_offset();
         if changed {
-            for slot in ring.from(self.next) {
+            for slot in ring.iter_from(self.next) {
                 self.slots.push_back(slot.clone());
                 if slot.priority >= URGENT_PRIORITY {
                     self.urgent.push_back(slot.clone());
@@ -41,17 +41,17 @@ impl RingView {
     }
 
     /// The offset after the newest event.
-    pub(super) fn next(&self) -> u64 {
+    pub(super) fn next_offset(&self) -> u64 {
         self.next
     }
 
     /// The offset of the oldest event.
-    pub(super) fn oldest(&self) -> u64 {
+    pub(super) fn oldest_offset(&self) -> u64 {
         self.next - self.slots.len() as u64
     }
 
-    pub(super) fn from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
-        let skip = offset.saturating_sub(self.oldest());
+    pub(super) fn iter_from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
+        let skip = offset.saturating_sub(self.oldest_offset());
         self.slots.range(usize::try_from(skip).unwrap_or(usize::MAX).min(self.slots.len())..)
     }
 
@@ -82,7 +82,7 @@ struct SharedFilter {
 }
 
 impl FilterTable {
-    pub(super) fn enter(&mut self, filter: Filter) -> u32 {
+    pub(super) fn acquire(&mut self, filter: Filter) -> u32 {
         if let Some(id) = self.by_value.get(&filter) {
             if let Some(entry) = self.entries.get_mut(id) {
                 entry.users += 1;
@@ -98,7 +98,7 @@ impl FilterTable {
         id
     }
 
-    pub(super) fn leave(&mut self, id: u32) {
+    pub(super) fn release(&mut self, id: u32) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.users -= 1;
         if entry.users == 0 {

@@ -41,7 +41,7 @@ impl RequestWatchers {
     }
 
     /// Whether `request` matches the filter of any watching client.
-    pub(super) fn want(&self, request: &RequestEvent) -> bool {
+    pub(super) fn any_accepts(&self, request: &RequestEvent) -> bool {
         self.filters.read().iter().any(|filter| filter.accepts(request))
     }
 }
@@ -67,8 +67,8 @@ mod tests {
         let mut added: Vec<_> = (0..=MAX_WATCHERS).filter_map(|_| watchers.add(&all)).collect();
         assert_eq!((added.len(), watchers.count()), (MAX_WATCHERS, MAX_WATCHERS));
         added.truncate(1);
-        assert!(watchers.count() == 1 && watchers.want(&RequestEvent::default()));
+        assert!(watchers.count() == 1 && watchers.any_accepts(&RequestEvent::default()));
         added.clear();
-        assert!(watchers.count() == 0 && !watchers.want(&RequestEvent::default()));
+        assert!(watchers.count() == 0 && !watchers.any_accepts(&RequestEvent::default()));
     }
 }

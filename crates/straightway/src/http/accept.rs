@@ -5,7 +5,7 @@ use http::header::ACCEPT;
 /// Returns the `q` value that the `Accept` header gives `media_type`, in thousandths (RFC 9110 §12.4.2), or 0 if the type is not listed.
 /// Wildcards are ignored, so `Accept: */*` has the same effect as no header.
 pub(crate) fn quality(headers: &HeaderMap, media_type: &str) -> u16 {
-    named(headers, media_type).unwrap_or(0)
+    listed_quality(headers, media_type).unwrap_or(0)
 }
 
 /// Whether the `Accept` header allows `media_type`, by name or by a wildcard. The most specific match decides. A request without the header
@@ -13,22 +13,22 @@ pub(crate) fn quality(headers: &HeaderMap, media_type: &str) -> u16 {
 pub(crate) fn allows(headers: &HeaderMap, media_type: &str) -> bool {
     let all_of_kind = format!("{}/*", media_type.split('/').next().unwrap_or_default());
     let ranges = [media_type, &all_of_kind, "*/*"];
-    let quality = ranges.into_iter().find_map(|range| named(headers, range));
+    let quality = ranges.into_iter().find_map(|range| listed_quality(headers, range));
     quality.map_or(!headers.contains_key(ACCEPT), |quality| quality > 0)
 }
 
-fn named(headers: &HeaderMap, range: &str) -> Option<u16> {
+fn listed_quality(headers: &HeaderMap, range: &str) -> Option<u16> {
     let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
     let ranges = lines.flat_map(|line| line.split(','));
     let qualities = ranges.filter_map(|entry| {
         let mut parts = entry.split(';').map(str::trim);
         let names_it = parts.next().is_some_and(|name| name.eq_ignore_ascii_case(range));
-        names_it.then(|| parts.find_map(weight).unwrap_or(1000))
+        names_it.then(|| parts.find_map(parse_quality).unwrap_or(1000))
     });
     qualities.max()
 }
 
-fn weight(parameter: &str) -> Option<u16> {
+fn parse_quality(parameter: &str) -> Option<u16> {
     let (name, value) = parameter.split_once('=')?;
     if !name.trim().eq_ignore_ascii_case("q") {
         return None;

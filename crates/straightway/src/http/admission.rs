@@ -19,7 +19,7 @@ use straightway_proxy::{FROM_MEMBER, Route};
 /// Identifies the client, and checks its rate limit and read permission. Returns the error to send if the request is rejected.
 ///
 /// Runs before any handler of the data listeners. Write permissions are checked later, by the handler of each method.
-pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem> {
+pub(super) fn check_request(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
     let needs_client = !node.requests.trust_proxy.is_empty()
         || node.rates.is_some()
@@ -29,17 +29,17 @@ pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem
     } else if !node.tokens.guard_reads() {
         return None;
     }
-    too_many(exchange).or_else(|| check_reader(exchange, parts))
+    check_rate_limit(exchange).or_else(|| check_reader(exchange, parts))
 }
 
 /// Identifies the client, and returns a 429 error if it exceeds its rate limit. The caller must check read permissions separately.
-pub(super) fn examine_client(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
+pub(super) fn check_client(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     identify(exchange, parts);
-    too_many(exchange)
+    check_rate_limit(exchange)
 }
 
-/// Records in `exchange` whether another cluster member forwarded the request, and for which client. The admission check ([`examine`])
-/// skips this work when it can, to keep cache hits fast, so proxied requests do it here.
+/// Records in `exchange` whether another cluster member forwarded the request, and for which client. The admission check
+/// ([`check_request`]) skips this work when it can, to keep cache hits fast, so proxied requests do it here.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     if node.cluster().is_some() && node.requests.trust_proxy.is_empty() && node.rates.is_none() {
@@ -52,7 +52,7 @@ fn identify(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     let headers = &parts.headers;
     let proxies = &node.requests.trust_proxy;
-    let Some(peer) = exchange.client.connected() else { return };
+    let Some(peer) = exchange.client.connection_ip() else { return };
     let is_member = is_member(headers, node.cluster());
     let client = if is_member {
         Some(forwarded::client_of_member(headers).unwrap_or(peer))
@@ -66,9 +66,13 @@ fn identify(exchange: &Exchange, parts: &Parts) {
 }
 
 /// Counts the request against the client's rate limit, and returns a 429 error if the limit is exceeded.
-fn too_many(exchange: &Exchange) -> Option<Problem> {
+fn check_rate_limit(exchange: &Exchange) -> Option<Problem> {
     let node = exchange.node();
-    let wait = node.rates.as_ref()?.ask(exchange.client.limited()?, node.now_ns()).err()?;
+    let wait = node
+        .rates
+        .as_ref()?
+        .admit_request(exchange.client.rate_limit_ip()?, node.now_ns())
+        .err()?;
     let detail =
         "this address sends more requests than the node allows; wait, and send fewer at a time";
     let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
@@ -79,30 +83,31 @@ fn too_many(exchange: &Exchange) -> Option<Problem> {
 /// because load balancers have no token.
 pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
-    let is_listed = node.client_lists.are_used().then(|| listing(exchange, parts)).flatten();
+    let is_listed =
+        node.client_lists.are_used().then(|| check_allow_clients(exchange, parts)).flatten();
     if is_listed == Some(true) {
         return None;
     }
-    let problem = match private(node, parts) {
+    let problem = match authorize_if_private(node, parts) {
         Ok(has_token) if has_token || is_listed.is_none() => return None,
-        Ok(_) => not_listed(exchange),
-        Err(_) if asks_about_its_token(node, parts) || is_relayed_hub_read(node, parts) => {
+        Ok(_) => not_listed_error(exchange),
+        Err(_) if is_node_token_whoami(node, parts) || is_relayed_hub_read(node, parts) => {
             return None;
         }
         Err(problem) => problem,
     };
     let is_health = parts.uri.path() == health::PATH
         && matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
-        && node.proxied().is_none_or(|origins| {
-            proxied::route(node, origins, parts).is_ok_and(|route| route.is_none())
+        && node.proxy().is_none_or(|origins| {
+            proxied::find_route(node, origins, parts).is_ok_and(|route| route.is_none())
         });
     (!is_health).then_some(problem)
 }
 
 /// Whether this is a request to a mirror's `whoami` endpoint with one of this node's tokens. Such a request is allowed even if the token is
 /// restricted to other paths.
-fn asks_about_its_token(node: &NodeState, parts: &Parts) -> bool {
-    node.tokens.name_in(&parts.headers).is_some()
+fn is_node_token_whoami(node: &NodeState, parts: &Parts) -> bool {
+    node.tokens.presented_name(&parts.headers).is_some()
         && route_of(node, parts)
             .is_some_and(|route| route.is_whoami(&parts.method, parts.uri.path()))
 }
@@ -119,27 +124,28 @@ fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
 
 /// Returns the route that matches the request, or `None` if no route matches or the request is invalid.
 pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
-    proxied::route(node, node.proxied()?, parts).ok()?
+    proxied::find_route(node, node.proxy()?, parts).ok()?
 }
 
 /// Checks the client's address against the applicable `allow_clients` list.
 ///
 /// Returns `Some(true)` if the route's list contains the client, `Some(false)` if the client is not listed, and `None` if there is no list.
 /// A listed client also gets `None` outside all routes, because it still needs a token for private objects there.
-fn listing(exchange: &Exchange, parts: &Parts) -> Option<bool> {
+fn check_allow_clients(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);
-    let routes = node.proxied().map(|origins| origins.routes.load());
+    let routes = node.proxy().map(|origins| origins.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, parts.uri.path()).ok()?);
     match route.filter(|route| !route.settings.origins.is_empty()) {
         Some(route) => is_listed(exchange, route),
-        None => (!node.client_lists.admit(exchange.peer())).then_some(false),
+        None => (!node.client_lists.allows(exchange.client_ip())).then_some(false),
     }
 }
 
-fn not_listed(exchange: &Exchange) -> Problem {
-    let client =
-        exchange.peer().map_or_else(|| "this client".to_owned(), |address| address.to_string());
+fn not_listed_error(exchange: &Exchange) -> Problem {
+    let client = exchange
+        .client_ip()
+        .map_or_else(|| "this client".to_owned(), |address| address.to_string());
     let detail =
         format!("{client} is not in allow_clients of this node; ask its operator to add it");
     Problem::new(StatusCode::FORBIDDEN, detail).with_message_field()
@@ -147,31 +153,30 @@ fn not_listed(exchange: &Exchange) -> Problem {
 
 /// Checks the request's token if its path is private. Returns `Ok(false)` for a public path, `Ok(true)` for a private path that the token
 /// may read, and an error otherwise.
-fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
+fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
     if !node.tokens.guard_reads() {
         return Ok(false);
     }
-    let redeemed = redeemed(node, parts);
+    let redeemed = resolve_xet_request(node, parts);
     let parts = redeemed.as_deref().unwrap_or(parts);
     let host = proxied::host_of(&parts.uri, &parts.headers);
     let path = parts.uri.path();
     authorize(node, &parts.headers, GuardedAction::Read(path))?;
-    let routes = node.proxied().map(|origins| origins.routes.load());
+    let routes = node.proxy().map(|origins| origins.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, path).ok()?);
     let mut aliases = route.map(|route| route.aliases(&parts.uri)).unwrap_or_default();
     if route.is_some_and(|route| route.ignores_case()) {
-        aliases.extend(node.tokens.private_in_other_case(&aliases));
+        aliases.extend(node.tokens.private_case_variants(&aliases));
     }
     authorize_aliases(node, &parts.headers, &aliases, GuardedAction::Read)?;
-    Ok(node.tokens.make_private(path)
-        || aliases.iter().any(|alias| node.tokens.make_private(alias)))
+    Ok(node.tokens.is_private(path) || aliases.iter().any(|alias| node.tokens.is_private(alias)))
 }
 
 /// Converts a Xet request (Hugging Face's download protocol) into a plain request for the same file, for checking access. The Xet token is
 /// replaced by the access token that the client used to obtain it. Returns `None` for other requests.
-fn redeemed(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
-    let origins = node.proxied().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
-    let route = proxied::route(node, origins, parts).ok()??;
+fn resolve_xet_request(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
+    let origins = node.proxy().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
+    let route = proxied::find_route(node, origins, parts).ok()??;
     let mut redeemed = Request::new(()).into_parts().0;
     (redeemed.uri, redeemed.headers) = origins.redeem(&route, parts)?;
     redeemed.headers.insert(HOST, proxied::host_of(&parts.uri, &parts.headers).try_into().ok()?);

@@ -84,7 +84,7 @@ impl ArrivingBody {
     }
 
     /// Wraps a cached `body` so that it continues from `fallback` if reading from the cache fails.
-    pub(super) fn stored(
+    pub(super) fn with_fallback(
         exchange: Arc<Exchange>,
         body: Box<ObjectBody>,
         fallback: FallbackSource,
@@ -115,21 +115,23 @@ impl ArrivingBody {
             return Poll::Ready(None);
         }
         if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(self.sent(first)));
+            return Poll::Ready(Some(self.consume_chunk(first)));
         }
         loop {
             match &mut self.way {
                 Way::Arriving(arriving) => match ready!(arriving.poll_next(cx)) {
-                    Ok(SourceStep::Bytes(chunk)) => return Poll::Ready(Some(self.sent(chunk))),
+                    Ok(SourceStep::Bytes(chunk)) => {
+                        return Poll::Ready(Some(self.consume_chunk(chunk)));
+                    }
                     Ok(SourceStep::End) if self.remaining().is_none() => {
                         self.rest.end = self.rest.start;
                         return Poll::Ready(None);
                     }
-                    Ok(SourceStep::End) => return self.lost(None),
-                    Err(error) => return self.lost(Some(error)),
+                    Ok(SourceStep::End) => return self.fail(None),
+                    Err(error) => return self.fail(Some(error)),
                     // The reader fell behind. If that happens twice without progress, there is no source left.
                     Ok(SourceStep::Elsewhere) if self.resumed == Some(self.rest.start) => {
-                        return self.lost(None);
+                        return self.fail(None);
                     }
                     Ok(SourceStep::Elsewhere) => self.resume(),
                 },
@@ -139,17 +141,18 @@ impl ArrivingBody {
                         self.rest.end = self.rest.end.min(object.len());
                         let exchange = self.exchange.clone();
                         let rest = self.rest.clone();
-                        let body = ObjectBody::single(exchange, object, BodyForm::Copied, rest);
+                        let body =
+                            ObjectBody::single_range(exchange, object, BodyForm::Copied, rest);
                         self.way = Way::Here(Box::new(body));
                     }
-                    Err(error) => return self.lost(Some(error)),
+                    Err(error) => return self.fail(Some(error)),
                 },
                 Way::Here(body) => {
                     let piece = match body.poll_piece(cx) {
                         Poll::Ready(piece) => piece,
                         Poll::Pending if self.fallback.is_none() => return Poll::Pending,
                         Poll::Pending => {
-                            let watch = self.exchange.node().storage.watch();
+                            let watch = self.exchange.node().storage.disk_watch();
                             ready!(watch.poll_stalled(&mut self.wait, DISK_TIMEOUT, cx));
                             Some(Err(BodyError::Cache(CacheError::Stalled)))
                         }
@@ -164,14 +167,14 @@ impl ArrivingBody {
                         return Poll::Ready(piece);
                     };
                     self.way = Way::Arriving(source);
-                    self.exchange.leave_object();
+                    self.exchange.detach_object();
                 }
-                Way::Over => return self.lost(None),
+                Way::Over => return self.fail(None),
             }
         }
     }
 
-    fn sent(&mut self, chunk: Bytes) -> Result<Bytes, BodyError> {
+    fn consume_chunk(&mut self, chunk: Bytes) -> Result<Bytes, BodyError> {
         let len = chunk.len() as u64;
         if len > self.rest.end - self.rest.start {
             return Err(BodyError::Lost(None));
@@ -180,7 +183,7 @@ impl ArrivingBody {
         Ok(chunk)
     }
 
-    fn lost(&mut self, why: Option<ObjectError>) -> Poll<Option<Result<Bytes, BodyError>>> {
+    fn fail(&mut self, why: Option<ObjectError>) -> Poll<Option<Result<Bytes, BodyError>>> {
         self.way = Way::Over;
         let why = match why {
             Some(ObjectError::Cluster(error)) => Some(error),

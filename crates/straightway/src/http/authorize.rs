@@ -20,13 +20,13 @@ pub(crate) fn authorize(
     act: GuardedAction<'_>,
 ) -> Result<(), Problem> {
     if matches!(act, GuardedAction::Write(_))
-        && is_foreign_page(node, headers)
-        && !node.tokens.exist()
+        && is_untrusted_web_origin(node, headers)
+        && !node.tokens.has_any()
     {
         let detail = "this page may not change objects; list its origin with --allow-origin, or its host with --host if that is a name of the node";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
-    judge(node, headers, act).map_err(|refused| refusal(node, refused, act))
+    check_token(node, headers, act).map_err(|refused| token_error(node, refused, act))
 }
 
 /// Returns the request's token name and client address, which the change history records.
@@ -35,7 +35,7 @@ pub(crate) fn requester(
     headers: &HeaderMap,
     client: Option<IpAddr>,
 ) -> Requester {
-    Requester { token: node.tokens.name_in(headers), client }
+    Requester { token: node.tokens.presented_name(headers), client }
 }
 
 /// Returns the token name and client address of an admin request, for the change history. If `peer` is a trusted proxy, the address comes
@@ -57,17 +57,17 @@ pub(super) fn authorize_aliases<'a>(
     paths: &'a [String],
     act: fn(&'a str) -> GuardedAction<'a>,
 ) -> Result<(), Problem> {
-    let Some(private) = paths.iter().find(|path| node.tokens.make_private(path)) else {
+    let Some(private) = paths.iter().find(|path| node.tokens.is_private(path)) else {
         return Ok(());
     };
-    let judged = node.tokens.judge_any(headers, paths.iter().map(|path| act(path)));
-    judged.map_err(|refused| refusal(node, refused, act(private)))
+    let judged = node.tokens.authorize_any(headers, paths.iter().map(|path| act(path)));
+    judged.map_err(|refused| token_error(node, refused, act(private)))
 }
 
 /// Whether the client is in the route's `allow_clients` list, or `None` if the route has no list. Other cluster members always count as
 /// listed, because they check their clients themselves.
 pub(super) fn is_listed(exchange: &Exchange, route: &Route) -> Option<bool> {
-    let is_listed = route.settings.lists_client(exchange.peer())?;
+    let is_listed = route.settings.lists_client(exchange.client_ip())?;
     Some(is_listed || exchange.client.is_member())
 }
 
@@ -84,17 +84,17 @@ pub(super) fn authorize_purge(
     route.aliases(target).iter().map(|path| may_write(path)).reduce(Result::or).unwrap_or(Ok(()))
 }
 
-fn refusal(node: &NodeState, refused: TokenRefusal, act: GuardedAction<'_>) -> Problem {
+fn token_error(node: &NodeState, refused: TokenRefusal, act: GuardedAction<'_>) -> Problem {
     match (refused, act) {
         // Container tools would take the realm of a `Bearer` challenge for the URL of a token service.
         (TokenRefusal::Unknown, GuardedAction::Read(path))
             if path.starts_with("/v2/")
-                && node.proxied().is_some_and(|origins| origins.routes.load().has_mirror()) =>
+                && node.proxy().is_some_and(|origins| origins.routes.load().has_mirror()) =>
         {
-            Problem::basic_login()
+            Problem::basic_login_required()
         }
         (TokenRefusal::Unknown, GuardedAction::Read(_) | GuardedAction::List(_)) => {
-            Problem::login()
+            Problem::login_required()
         }
         (TokenRefusal::Unknown, _) => Problem::unauthorized(),
         (TokenRefusal::Limited, _) => {
@@ -117,7 +117,7 @@ pub(super) fn authorize_list(
     headers: &HeaderMap,
     key: &str,
 ) -> Result<(), Problem> {
-    if node.manner(key).web {
+    if node.protocols_for(key).web {
         Ok(())
     } else {
         authorize(node, headers, GuardedAction::List(&path_of(key)))
@@ -140,24 +140,24 @@ pub(crate) fn require_token(node: &NodeState, headers: &HeaderMap) -> Result<(),
 ///
 /// Browsers send `Origin` with every state-changing request. After DNS rebinding, an attacker's page has the same origin as the node and
 /// needs no preflight, so a same-origin page is accepted only if `Host` is trusted.
-fn is_foreign_page(node: &NodeState, headers: &HeaderMap) -> bool {
+fn is_untrusted_web_origin(node: &NodeState, headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let Ok(origin) = origin.to_str() else { return true };
     let named = headers.get(HOST).and_then(|named| named.to_str().ok());
-    let is_own = host::is_own(origin, named)
+    let is_own = host::is_same_origin(origin, named)
         && named.is_some_and(|named| host::is_trusted(named, &node.requests.hosts));
     let is_listed = |page: &String| page != "*" && page == origin;
-    !is_own && !node.pages().is_some_and(|pages| pages.iter().any(is_listed))
+    !is_own && !node.cors_origins().is_some_and(|pages| pages.iter().any(is_listed))
 }
 
-/// Checks that the request's token allows `act` both on the given path and on its normalized form ([`key::resolved`]), which the node falls
-/// back to if the path has no object.
-fn judge(
+/// Checks that the request's token allows `act` both on the given path and on its normalized form ([`key::normalize`]), which the node
+/// falls back to if the path has no object.
+fn check_token(
     node: &NodeState,
     headers: &HeaderMap,
     act: GuardedAction<'_>,
 ) -> Result<(), TokenRefusal> {
-    node.tokens.judge(headers, act)?;
+    node.tokens.authorize(headers, act)?;
     let (GuardedAction::Read(path) | GuardedAction::Write(path) | GuardedAction::List(path)) = act
     else {
         return Ok(());
@@ -167,14 +167,14 @@ fn judge(
         return Ok(());
     }
     let key = key::from_target(path, None).ok().filter(|key| key.contains('?'));
-    let Some(resolved) = key.and_then(|key| key::resolved(&key)) else { return Ok(()) };
+    let Some(resolved) = key.and_then(|key| key::normalize(&key)) else { return Ok(()) };
     let path = path_of(resolved.split_inclusive('?').next().unwrap_or_default());
     let act = match act {
         GuardedAction::Write(_) => GuardedAction::Write(&path),
         GuardedAction::List(_) => GuardedAction::List(&path),
         _ => GuardedAction::Read(&path),
     };
-    node.tokens.judge(headers, act)
+    node.tokens.authorize(headers, act)
 }
 
 /// Converts a key to a request path: prepends `/`, and percent-encodes `%` and `?`.

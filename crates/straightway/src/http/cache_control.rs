@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::objects::fields::CDN_CACHE_CONTROL;
 
 /// Maximum TTL in seconds. Larger values are clamped (RFC 9111 §1.2.2).
-const LONGEST: u64 = 1 << 31;
+const MAX_TTL_SECS: u64 = 1 << 31;
 
 /// The error for a `max-age` or `s-maxage` directive whose value is not a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -24,16 +24,16 @@ pub(crate) struct MalformedAge;
 /// A valid `CDN-Cache-Control` overrides `Cache-Control` (RFC 9213 §2.2). In both headers, `s-maxage` overrides `max-age`, as for any
 /// shared cache (RFC 9111 §5.2.2.10).
 pub(crate) fn lifetime(headers: &HeaderMap) -> Result<Option<Duration>, MalformedAge> {
-    let seconds = match targeted(headers) {
+    let seconds = match cdn_cache_control_ttl(headers) {
         Some(seconds) => seconds,
-        None => general(headers)?,
+        None => cache_control_ttl(headers)?,
     };
-    Ok((seconds > 0).then(|| Duration::from_secs(seconds.min(LONGEST))))
+    Ok((seconds > 0).then(|| Duration::from_secs(seconds.min(MAX_TTL_SECS))))
 }
 
 /// Returns the TTL in seconds from `CDN-Cache-Control`, or 0 if the header sets no TTL. Returns `None` if the header is absent, empty or
 /// malformed.
-fn targeted(headers: &HeaderMap) -> Option<u64> {
+fn cdn_cache_control_ttl(headers: &HeaderMap) -> Option<u64> {
     let lines: Vec<&[u8]> =
         headers.get_all(CDN_CACHE_CONTROL).iter().map(HeaderValue::as_bytes).collect();
     let text = lines.join(&b", "[..]);
@@ -48,28 +48,28 @@ fn targeted(headers: &HeaderMap) -> Option<u64> {
 }
 
 /// Returns the TTL in seconds from `Cache-Control`: `s-maxage`, or else `max-age`, or else 0.
-fn general(headers: &HeaderMap) -> Result<u64, MalformedAge> {
+fn cache_control_ttl(headers: &HeaderMap) -> Result<u64, MalformedAge> {
     let lines = headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes);
     let Ages { shared, private } = Ages::read(lines)?;
     Ok(shared.or(private).unwrap_or(0))
 }
 
 /// Returns the freshness lifetime that these `Cache-Control` values give downstream caches: `max-age`, or else `s-maxage`.
-pub(crate) fn reader_lifetime<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Duration> {
+pub(crate) fn downstream_lifetime<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Duration> {
     let ages = Ages::read(lines).ok()?;
     let seconds = ages.private.or(ages.shared)?;
-    Some(Duration::from_secs(seconds.min(LONGEST)))
+    Some(Duration::from_secs(seconds.min(MAX_TTL_SECS)))
 }
 
 /// The `Cache-Control` directives that set a freshness lifetime, require revalidation or forbid caching.
-const LIFETIMES: [&[u8]; 5] =
+const LIFETIME_DIRECTIVES: [&[u8]; 5] =
     [b"max-age", b"s-maxage", b"no-cache", b"no-store", b"must-revalidate"];
 
-/// Whether a `Cache-Control` value contains one of the [`LIFETIMES`] directives.
-pub(crate) fn says_lifetime(line: &[u8]) -> bool {
+/// Whether a `Cache-Control` value contains one of the [`LIFETIME_DIRECTIVES`] directives.
+pub(crate) fn has_lifetime_directive(line: &[u8]) -> bool {
     structured::members(line).any(|directive| {
         let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
-        LIFETIMES.iter().any(|known| name.eq_ignore_ascii_case(known))
+        LIFETIME_DIRECTIVES.iter().any(|known| name.eq_ignore_ascii_case(known))
     })
 }
 

@@ -43,7 +43,7 @@ impl ConnectionClient {
     }
 
     /// Creates the client state for a new HTTP/2 stream, which inherits the addresses of `connection`.
-    pub(super) fn of_stream(connection: &Self) -> Self {
+    pub(super) fn for_stream(connection: &Self) -> Self {
         let reported = ReportedClient {
             connection: connection.reported.lock().connection,
             ..ReportedClient::default()
@@ -57,7 +57,7 @@ impl ConnectionClient {
     }
 
     /// Records the client address from the connection's PROXY protocol header.
-    pub(crate) fn passed_on(&self, client: SocketAddr) {
+    pub(crate) fn set_proxy_protocol_client(&self, client: SocketAddr) {
         self.reported.lock().connection = Some(client);
     }
 
@@ -69,7 +69,7 @@ impl ConnectionClient {
     }
 
     /// Returns the client address from the PROXY protocol header, or else the socket's remote address. Ignores HTTP forwarding headers.
-    pub(super) fn connected(&self) -> Option<IpAddr> {
+    pub(super) fn connection_ip(&self) -> Option<IpAddr> {
         self.reported.lock().connection.or(self.peer).map(|peer| peer.ip())
     }
 
@@ -103,7 +103,7 @@ impl ConnectionClient {
 
     /// Returns the client address to rate-limit. Returns `None` if the address is unknown, or if the request comes from a cluster member,
     /// which has already limited its client.
-    pub(crate) fn limited(&self) -> Option<IpAddr> {
+    pub(crate) fn rate_limit_ip(&self) -> Option<IpAddr> {
         if self.reported.lock().is_member {
             None
         } else {

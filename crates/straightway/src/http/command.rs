@@ -20,69 +20,73 @@ use super::{admission, delete, proxied, purge, warming};
 use crate::auth::GuardedAction;
 use crate::objects::names::is_url;
 
-/// The header that marks a request from the `straightway` CLI, with a value such as [`NAME`] or [`OWN`]. The node also sends it in
-/// `OPTIONS` responses, to show that it supports the header.
-pub(crate) const COMMAND: &str = "straightway-command";
-/// Value of [`COMMAND`]: the request path holds a name typed by the user (a path, URL or key), which the node must resolve.
-pub(crate) const NAME: &str = "name";
-/// Value of [`COMMAND`]: the request is for an object uploaded to this node, and must not go to an origin.
-pub(crate) const OWN: &str = "own";
-/// The [`COMMAND`] header value for a dry run of a deletion, which is sent as `OPTIONS`. A 200 response lists the kept artifacts that the
-/// deletion would remove. Any other status means that it would remove none.
-pub(crate) const PREVIEW: &str = "preview";
+/// The header that marks a request from the `straightway` CLI, with a value such as [`COMMAND_NAME`] or [`COMMAND_UPLOADED`]. The node also
+/// sends it in `OPTIONS` responses, to show that it supports the header.
+pub(crate) const COMMAND_HEADER: &str = "straightway-command";
+/// Value of [`COMMAND_HEADER`]: the request path holds a name typed by the user (a path, URL or key), which the node must resolve.
+pub(crate) const COMMAND_NAME: &str = "name";
+/// Value of [`COMMAND_HEADER`]: the request is for an object uploaded to this node, and must not go to an origin.
+pub(crate) const COMMAND_UPLOADED: &str = "own";
+/// The [`COMMAND_HEADER`] header value for a dry run of a deletion, which is sent as `OPTIONS`. A 200 response lists the kept artifacts
+/// that the deletion would remove. Any other status means that it would remove none.
+pub(crate) const COMMAND_PREVIEW: &str = "preview";
 /// The `OPTIONS` response header that tells the CLI whether a `PUT` to the path would be stored ([`TO_CACHE`]) or forwarded
 /// ([`TO_ORIGIN`]).
 ///
-/// Its presence also shows that the node never forwards a CLI upload: a `PUT` or `HEAD` marked [`OWN`] gets 409 if it matches a route.
-pub(crate) const PUT_GOES: &str = "straightway-put";
+/// Its presence also shows that the node never forwards a CLI upload: a `PUT` or `HEAD` marked [`COMMAND_UPLOADED`] gets 409 if it matches
+/// a route.
+pub(crate) const PUT_DESTINATION_HEADER: &str = "straightway-put";
 pub(crate) const TO_CACHE: &str = "cache";
 pub(crate) const TO_ORIGIN: &str = "origin";
 /// The error message for a CLI upload to a path that matches a route.
-pub(crate) const ROUTED: &str = "a route takes this path, so the file would be sent to the origin; choose a key outside the routes";
+pub(crate) const ROUTED_KEY_MESSAGE: &str = "a route takes this path, so the file would be sent to the origin; choose a key outside the routes";
 /// The response header that tells the CLI which `Host` to use when it retries a read.
-pub(crate) const AT_HOST: &str = "straightway-host";
+pub(crate) const RETRY_HOST_HEADER: &str = "straightway-host";
 /// The response header that tells the CLI which path and query to use when it retries a read.
-pub(crate) const AT_TARGET: &str = "straightway-target";
+pub(crate) const RETRY_TARGET_HEADER: &str = "straightway-target";
 
-/// Builds the 204 response to the CLI's `OPTIONS` request, with the [`PUT_GOES`] header set to `put_goes`.
-pub(super) fn known(put_goes: &'static str) -> Response<Body> {
-    let mut response = empty(StatusCode::NO_CONTENT);
-    response.headers_mut().insert(COMMAND, HeaderValue::from_static(NAME));
-    response.headers_mut().insert(PUT_GOES, HeaderValue::from_static(put_goes));
+/// Builds the 204 response to the CLI's `OPTIONS` request, with the [`PUT_DESTINATION_HEADER`] header set to `put_goes`.
+pub(super) fn options_response(put_goes: &'static str) -> Response<Body> {
+    let mut response = empty_response(StatusCode::NO_CONTENT);
+    response.headers_mut().insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_NAME));
+    response.headers_mut().insert(PUT_DESTINATION_HEADER, HeaderValue::from_static(put_goes));
     response
 }
 
-/// Handles a request that has the [`COMMAND`] header. Returns `None` if the caller should handle it as an ordinary request.
+/// Handles a request that has the [`COMMAND_HEADER`] header. Returns `None` if the caller should handle it as an ordinary request.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
     let is_preview = parts.method == Method::OPTIONS
-        && parts.headers.get(COMMAND).is_some_and(|kind| kind == PREVIEW);
+        && parts.headers.get(COMMAND_HEADER).is_some_and(|kind| kind == COMMAND_PREVIEW);
     match parts.method {
         Method::OPTIONS if parts.headers.get(QUESTION.0).is_some_and(|kind| kind == QUESTION.1) => {
             return Ok(Some(
-                explain(exchange, origins, parts).await.unwrap_or_else(|| known(TO_CACHE)),
+                explain(exchange, origins, parts)
+                    .await
+                    .unwrap_or_else(|| options_response(TO_CACHE)),
             ));
         }
         Method::OPTIONS if !is_preview => {
             if let Some(response) = warming::answer(exchange, origins, parts).await? {
                 return Ok(Some(response));
             }
-            let is_routed = matches!(proxied::route(exchange.node(), origins, parts), Ok(Some(_)));
-            return Ok(Some(known(if is_routed { TO_ORIGIN } else { TO_CACHE })));
+            let is_routed =
+                matches!(proxied::find_route(exchange.node(), origins, parts), Ok(Some(_)));
+            return Ok(Some(options_response(if is_routed { TO_ORIGIN } else { TO_CACHE })));
         }
         // The proxy answers another member's import or export, and never passes it on.
         Method::PUT if parts.headers.contains_key(BUNDLE_CALL) => {
-            let route = proxied::route(exchange.node(), origins, parts)?;
+            let route = proxied::find_route(exchange.node(), origins, parts)?;
             return route.map(|_| None).ok_or_else(Problem::not_found);
         }
         Method::PUT | Method::HEAD
-            if parts.headers.get(COMMAND).is_some_and(|kind| kind == OWN) =>
+            if parts.headers.get(COMMAND_HEADER).is_some_and(|kind| kind == COMMAND_UPLOADED) =>
         {
-            return match proxied::route(exchange.node(), origins, parts)? {
-                Some(_) => Err(Problem::new(StatusCode::CONFLICT, ROUTED)),
+            return match proxied::find_route(exchange.node(), origins, parts)? {
+                Some(_) => Err(Problem::new(StatusCode::CONFLICT, ROUTED_KEY_MESSAGE)),
                 None => Ok(None),
             };
         }
@@ -93,13 +97,14 @@ pub(super) async fn answer(
     let headers = &parts.headers;
     let path = parts.uri.path();
     let is_delete = is_preview || parts.method == Method::DELETE;
-    let is_typed = is_preview || headers.get(COMMAND).is_some_and(|kind| kind == NAME);
+    let is_typed =
+        is_preview || headers.get(COMMAND_HEADER).is_some_and(|kind| kind == COMMAND_NAME);
     let name = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).decode_utf8_lossy();
     let host = proxied::host_of(&parts.uri, headers);
     let routes = origins.routes.load_full();
     if let Some(found) = is_typed.then(|| routes.resolve(&name, host)).flatten() {
         if !is_delete {
-            return send_again(&found).map(Some);
+            return retry_response(&found).map(Some);
         }
         let target: Uri = found.target.parse().map_err(|_| Problem::not_found())?;
         let route = routes.choose(&found.host, target.path()).ok().flatten();
@@ -108,7 +113,7 @@ pub(super) async fn answer(
     }
     // Such as a mirror's blob, or a response of a former route.
     let may_be_key = is_typed && is_url(&name);
-    let is_own = match proxied::route(node, origins, parts) {
+    let is_own = match proxied::find_route(node, origins, parts) {
         Ok(route) => route.is_none(),
         Err(_) if may_be_key => false,
         Err(problem) => return Err(problem),
@@ -143,20 +148,20 @@ async fn explain(
     parts: &Parts,
 ) -> Option<Response<Body>> {
     admission::identify_member(exchange, parts);
-    let route = proxied::route(exchange.node(), origins, parts).ok()?;
+    let route = proxied::find_route(exchange.node(), origins, parts).ok()?;
     let route = route.filter(|_| exchange.client.is_member())?;
     let mut get = parts.clone();
     get.method = Method::GET;
-    get.headers.remove(COMMAND);
-    let finding = origins.explain(&proxied::request(exchange, route, get)).await;
+    get.headers.remove(COMMAND_HEADER);
+    let finding = origins.explain(&proxied::build_request(exchange, route, get)).await;
     Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&finding).ok()?))))
 }
 
 /// Builds a 421 response that tells the CLI to retry its read with the host and target in `found`. Serving that URL directly would hide it
 /// from any reverse proxy in front of the node, and so bypass that proxy's access rules.
-fn send_again(found: &ResolvedKey) -> Result<Response<Body>, Problem> {
-    let mut response = empty(StatusCode::MISDIRECTED_REQUEST);
-    for (name, text) in [(AT_HOST, &found.host), (AT_TARGET, &found.target)] {
+fn retry_response(found: &ResolvedKey) -> Result<Response<Body>, Problem> {
+    let mut response = empty_response(StatusCode::MISDIRECTED_REQUEST);
+    for (name, text) in [(RETRY_HOST_HEADER, &found.host), (RETRY_TARGET_HEADER, &found.target)] {
         let value = HeaderValue::from_str(text).map_err(|_| Problem::not_found())?;
         response.headers_mut().insert(name, value);
     }
@@ -174,20 +179,24 @@ async fn remove(
     let node = exchange.node();
     if is_preview {
         let kept = purge::preview(node, Purge::Key(key)).await?;
-        return Ok(purge::response_with(&purge::preview_document(&kept)));
+        return Ok(purge::json_response(&purge::preview_document(&kept)));
     }
     let answer =
-        purge::purge(node, Purge::Key(key), requester(node, headers, exchange.peer())).await?;
+        purge::purge(node, Purge::Key(key), requester(node, headers, exchange.client_ip())).await?;
     // A member that does not answer may have had it.
     if answer["purged"] != 0 || answer["complete"] == false {
         let has_kept = answer.get("kept").is_some();
-        Ok(if has_kept { purge::response_with(&answer) } else { empty(StatusCode::NO_CONTENT) })
+        Ok(if has_kept {
+            purge::json_response(&answer)
+        } else {
+            empty_response(StatusCode::NO_CONTENT)
+        })
     } else {
         Err(Problem::not_found())
     }
 }
 
-fn empty(status: StatusCode) -> Response<Body> {
+fn empty_response(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = status;
     response

@@ -16,14 +16,14 @@ use crate::state::NodeState;
 
 /// The `Access-Control-Expose-Headers` value. `*` covers custom headers stored by a `PUT`. The others are listed by name because older
 /// browsers do not support `*`.
-const EXPOSED: HeaderValue = HeaderValue::from_static(
+const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
     "accept-ranges, age, cache-status, content-digest, content-disposition, content-encoding, content-length, content-range, date, \
      digest, etag, link, location, repr-digest, retry-after, www-authenticate, *",
 );
 /// The `Access-Control-Max-Age` value: how many seconds a browser may cache a preflight result. Chromium accepts no more than this.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("7200");
 /// The methods allowed for a site that is permitted only by `--allow-origin '*'`.
-const READ: HeaderValue = HeaderValue::from_static("GET, HEAD");
+const READ_METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD");
 const ANY: HeaderValue = HeaderValue::from_static("*");
 
 /// The data for the CORS headers of a response.
@@ -45,19 +45,19 @@ struct Preflight {
 
 impl CorsContext {
     /// Evaluates the request against the allowed origins, among which `*` lets any site read. Returns `None` if no origins are configured.
-    pub(super) fn of(node: &NodeState, parts: &Parts) -> Option<Box<Self>> {
+    pub(super) fn for_request(node: &NodeState, parts: &Parts) -> Option<Box<Self>> {
         // Boxed: the requests of other nodes do not carry its state.
-        node.pages().map(|allowed| Box::new(Self::among(&allowed, parts)))
+        node.cors_origins().map(|allowed| Box::new(Self::from_allowed_origins(&allowed, parts)))
     }
 
-    fn among(allowed: &[String], parts: &Parts) -> Self {
+    fn from_allowed_origins(allowed: &[String], parts: &Parts) -> Self {
         let is_named = |origin: &&HeaderValue| {
             allowed.iter().any(|page| page != "*" && page.as_bytes() == origin.as_bytes())
         };
         let named = parts.headers.get(ORIGIN).filter(is_named).cloned();
         let question = || {
             let method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
-            let method = if named.is_some() { method.clone() } else { READ };
+            let method = if named.is_some() { method.clone() } else { READ_METHODS };
             let headers = parts.headers.get(ACCESS_CONTROL_REQUEST_HEADERS).cloned();
             Some(Preflight { method, headers })
         };
@@ -85,12 +85,12 @@ impl CorsContext {
         }
         let headers = response.headers_mut();
         if self.varies {
-            vary(headers);
+            add_vary_origin(headers);
         }
         if let Some(allowed) = self.allowed {
             headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
             if self.question.is_none() {
-                headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
+                headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
             }
         }
     }
@@ -98,7 +98,7 @@ impl CorsContext {
 
 /// Adds `Vary: origin`. Otherwise a browser could reuse a cached response without CORS headers, such as for an `<img>`, for a script's
 /// request.
-fn vary(headers: &mut HeaderMap) {
+fn add_vary_origin(headers: &mut HeaderMap) {
     let has_origin = headers
         .get_all(VARY)
         .iter()
@@ -133,7 +133,7 @@ mod tests {
         let allowed: Vec<String> = allowed.iter().map(|page| (*page).to_owned()).collect();
         let (parts, ()) = request.body(()).expect("a request").into_parts();
         if !allowed.is_empty() {
-            CorsContext::among(&allowed, &parts).add_to(&mut response);
+            CorsContext::from_allowed_origins(&allowed, &parts).add_to(&mut response);
         }
         let exposed = response.headers_mut().remove(ACCESS_CONTROL_EXPOSE_HEADERS);
         let mut lines: Vec<String> = response

@@ -21,7 +21,7 @@ pub(crate) async fn answer(
     authorize(exchange.node(), headers, GuardedAction::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let objects = &exchange.node().objects;
-    match objects.remove(&key, WriteCondition::of(headers)).await {
+    match objects.remove(&key, WriteCondition::from_headers(headers)).await {
         // A WebDAV client would conclude from 404 that the folder is gone (RFC 4918 §9.6.1).
         Err(ObjectError::NotFound) if key.ends_with('/') && objects.is_folder(&key).await? => {
             let detail =

@@ -25,12 +25,15 @@ pub(super) struct UploadDescription {
 }
 
 impl UploadDescription {
-    pub(super) fn by(headers: &HeaderMap, settings: &RequestSettings) -> Result<Self, Problem> {
+    pub(super) fn from_headers(
+        headers: &HeaderMap,
+        settings: &RequestSettings,
+    ) -> Result<Self, Problem> {
         // A PUT stores whole objects only (RFC 9110 §14.5).
         if headers.contains_key(CONTENT_RANGE) {
             return Err(bad_request("Content-Range has no meaning here; send the whole object"));
         }
-        if kept::is_framed(headers) {
+        if kept::is_aws_chunked(headers) {
             let detail =
                 "the content coding aws-chunked is not decoded here; send the object without it";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
@@ -41,7 +44,7 @@ impl UploadDescription {
         };
         let ttl = cache_control::lifetime(headers);
         // `shared_second` counts towards the size limit. It is set for this check, because its real value is known only at the store.
-        let list = kept::of_request(headers, &settings.keep_headers);
+        let list = kept::headers_to_store(headers, &settings.keep_headers);
         let fields = StoredFields { list, shared_second: true };
         // Refuse headers that are too long before the client sends the body.
         fields.encode().map_err(|error| bad_request(error.to_string()))?;

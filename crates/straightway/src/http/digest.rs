@@ -21,7 +21,7 @@ const DIGEST: HeaderName = HeaderName::from_static("digest");
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 
 /// Base64 with or without padding (RFC 9651 §4.2.7).
-const LENIENT: GeneralPurpose = GeneralPurpose::new(
+const LENIENT_BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()
         .with_decode_allow_trailing_bits(true)
@@ -54,7 +54,7 @@ pub fn announced(headers: &HeaderMap) -> Result<Vec<[u8; 32]>, MalformedDigest> 
             }
         }
     }
-    for encoded in of_older_field(headers, b"sha-256") {
+    for encoded in legacy_digest_values(headers, b"sha-256") {
         found.push(decode(encoded).ok_or(MalformedDigest)?);
     }
     Ok(found)
@@ -63,12 +63,12 @@ pub fn announced(headers: &HeaderMap) -> Result<Vec<[u8; 32]>, MalformedDigest> 
 /// Returns all MD5 values in the `Content-MD5` and `Digest` headers.
 pub(crate) fn announced_md5(headers: &HeaderMap) -> Result<Vec<[u8; 16]>, MalformedMd5> {
     let whole = headers.get_all(CONTENT_MD5).iter().map(|value| value.as_bytes().trim_ascii());
-    let encoded = whole.chain(of_older_field(headers, b"md5"));
+    let encoded = whole.chain(legacy_digest_values(headers, b"md5"));
     encoded.map(|encoded| decode(encoded).ok_or(MalformedMd5)).collect()
 }
 
 /// Yields the base64 values for `algorithm` in the legacy `Digest` header (RFC 3230), whose algorithm names are case-insensitive.
-fn of_older_field<'a>(
+fn legacy_digest_values<'a>(
     headers: &'a HeaderMap,
     algorithm: &'static [u8],
 ) -> impl Iterator<Item = &'a [u8]> {
@@ -91,7 +91,7 @@ fn between_colons(text: &[u8]) -> Option<&[u8]> {
 }
 
 fn decode<const LEN: usize>(encoded: &[u8]) -> Option<[u8; LEN]> {
-    LENIENT.decode(encoded).ok()?.try_into().ok()
+    LENIENT_BASE64.decode(encoded).ok()?.try_into().ok()
 }
 
 /// The digests that a request announces for its body.

@@ -28,7 +28,7 @@ use straightway_cache::{Object, ReadPath};
 
 use super::client::ConnectionClient;
 use super::interim::InterimResponses;
-use super::parking::{PAUSE, ParkingState};
+use super::parking::{MAX_BUSY_GAP, ParkingState};
 use super::presence::SilenceWatch;
 use crate::access_log::RequestRecord;
 use crate::counters::{CutReason, ThreadCounters, bump};
@@ -41,18 +41,18 @@ use crate::top::SampledTransfer;
 const ALWAYS_MEASURED_BYTES: u64 = 16 * 1024;
 /// The send time is measured for one in this many small bodies, and also whenever the send method changes.
 const SAMPLE_EVERY: u64 = 8;
-/// Copying `len` bytes into a socket has a deferred cost of about `len / COPIED_BYTES_FOR_NS` nanoseconds. It arises after the system call
+/// Copying `len` bytes into a socket has a deferred cost of about `len / COPIED_BYTES_PER_NS` nanoseconds. It arises after the system call
 /// returns, from freeing pages and refilling the CPU caches.
-const COPIED_BYTES_FOR_NS: u64 = 5;
+const COPIED_BYTES_PER_NS: u64 = 5;
 /// How long the rest of a refused body is read and discarded before the connection is closed.
-pub(crate) const LINGER: Duration = Duration::from_secs(2);
+pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// On an idle HTTP/2 connection, a flush of up to this many bytes is assumed to hold only control frames, and does not reset the idle
 /// timeout.
-const CONTROL_BYTES: u64 = 1024;
+const MAX_CONTROL_FLUSH_BYTES: u64 = 1024;
 /// During shutdown, a connection younger than this stays open so that its first request can be served.
-const NEW: Duration = Duration::from_secs(1);
+const NEW_CONNECTION_GRACE: Duration = Duration::from_secs(1);
 /// A tunnel is closed after this time without a byte from either side.
-const IDLE_TUNNEL: Duration = Duration::from_hours(1);
+const TUNNEL_IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The phase of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    fn of(byte: u8) -> Self {
+    fn from_u8(byte: u8) -> Self {
         match byte {
             0 => Self::Head,
             1 => Self::Idle,
@@ -148,7 +148,7 @@ pub(crate) struct Exchange {
     waker: Mutex<Option<Waker>>,
 }
 
-const NO_WAY: u8 = 0;
+const NO_READ_PATH: u8 = 0;
 const NOT_CUT: u8 = 0;
 
 impl Exchange {
@@ -172,8 +172,8 @@ impl Exchange {
             since_ms: AtomicU64::new(now_ms),
             stalled_ms: AtomicU64::new(0),
             started_ns: AtomicU64::new(0),
-            way: AtomicU8::new(NO_WAY),
-            last_way: AtomicU8::new(NO_WAY),
+            way: AtomicU8::new(NO_READ_PATH),
+            last_way: AtomicU8::new(NO_READ_PATH),
             body_len: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             cost_ns: AtomicU64::new(0),
@@ -199,11 +199,11 @@ impl Exchange {
     }
 
     /// Creates the `Exchange` for a new HTTP/2 stream of `connection`.
-    pub(crate) fn stream_of(connection: &Self) -> Self {
+    pub(crate) fn for_stream(connection: &Self) -> Self {
         let Self { node, worker, clock_ms, encrypted, client, .. } = connection;
         let mut stream =
             Self::new(node.clone(), *worker, clock_ms.clone(), *encrypted, client.peer());
-        stream.client = ConnectionClient::of_stream(client);
+        stream.client = ConnectionClient::for_stream(client);
         stream.is_stream = true;
         // As in HTTP/1.1, where one record sees all requests.
         let now_ns = connection.node.now_ns().max(1);
@@ -221,17 +221,17 @@ impl Exchange {
     }
 
     pub(crate) fn counters(&self) -> &ThreadCounters {
-        self.node.shard(self.worker)
+        self.node.thread_counters(self.worker)
     }
 
     /// Returns the label under which the statistics count bytes copied out of the cache for this connection.
     pub(crate) fn copy_reason(&self) -> Reason {
-        if self.copies() { Reason::Encrypt } else { Reason::SmallRead }
+        if self.must_copy() { Reason::Encrypt } else { Reason::SmallRead }
     }
 
     /// Whether bodies must be copied out of the cache, because TLS or HTTP/2 framing reads them in user space. If so, memory-mapped slices
     /// must not be sent.
-    pub(crate) fn copies(&self) -> bool {
+    pub(crate) fn must_copy(&self) -> bool {
         self.encrypted || self.is_stream
     }
 
@@ -241,7 +241,7 @@ impl Exchange {
     }
 
     /// The address of the client, which may be behind proxies.
-    pub(crate) fn peer(&self) -> Option<IpAddr> {
+    pub(crate) fn client_ip(&self) -> Option<IpAddr> {
         self.client.address().map(|client| client.ip().to_canonical())
     }
 
@@ -251,7 +251,7 @@ impl Exchange {
     }
 
     pub(crate) fn phase(&self) -> Phase {
-        Phase::of(self.phase.load(Ordering::Relaxed))
+        Phase::from_u8(self.phase.load(Ordering::Relaxed))
     }
 
     pub(crate) fn enter(&self, phase: Phase) {
@@ -260,7 +260,7 @@ impl Exchange {
     }
 
     /// Records that bytes came in from the client.
-    pub(crate) fn received(&self) {
+    pub(crate) fn on_received(&self) {
         match self.phase() {
             Phase::Idle => self.enter(Phase::Head),
             Phase::Receiving => self.enter(Phase::Receiving),
@@ -283,7 +283,7 @@ impl Exchange {
 
     /// Whether the client has only just connected and has not sent a whole request yet.
     pub(crate) fn is_new(&self) -> bool {
-        !self.had_request() && self.time_in_phase() < NEW
+        !self.had_request() && self.time_in_phase() < NEW_CONNECTION_GRACE
     }
 
     fn time_in_phase(&self) -> Duration {
@@ -292,14 +292,15 @@ impl Exchange {
     }
 
     /// Whether the connection is idle and should be parked now, which frees its buffers until the next request.
-    pub(crate) fn is_to_be_parked(&self) -> bool {
-        self.parking.is_due() && self.phase() == Phase::Idle
+    pub(crate) fn should_park(&self) -> bool {
+        self.parking.may_park() && self.phase() == Phase::Idle
     }
 
     /// Records that an idle connection has reallocated the buffers that it had freed. If `may_keep` is set and it was idle for less than
-    /// [`PAUSE`], it now counts as busy and keeps its buffers between requests.
-    pub(crate) fn unparked(&self, may_keep: bool) {
-        self.parking.set_busy(may_keep && self.had_request() && self.time_in_phase() < PAUSE);
+    /// [`MAX_BUSY_GAP`], it now counts as busy and keeps its buffers between requests.
+    pub(crate) fn on_unparked(&self, may_keep: bool) {
+        self.parking
+            .set_busy(may_keep && self.had_request() && self.time_in_phase() < MAX_BUSY_GAP);
     }
 
     /// Returns extensions for an upstream request, with a callback that forwards the origin's 1xx responses to this client.
@@ -342,14 +343,14 @@ impl Exchange {
     }
 
     /// Marks the current body as copied rather than zero-copy, unless `bytes` points into the in-memory cache.
-    pub(crate) fn note_framed(&self, bytes: &[u8]) {
+    pub(crate) fn mark_copied_unless_framed(&self, bytes: &[u8]) {
         if !self.node.storage.is_in_frame(bytes) {
             self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
         }
     }
 
     /// Returns the method used to send the current body, such as `sendfile`, or `None` if no body is being sent.
-    pub(crate) fn way(&self) -> Option<ReadPath> {
+    pub(crate) fn read_path(&self) -> Option<ReadPath> {
         match self.way.load(Ordering::Relaxed) {
             1 => Some(ReadPath::Pread),
             2 => Some(ReadPath::Mapped),
@@ -368,13 +369,13 @@ impl Exchange {
         self.phase() == Phase::Handling && self.sent.load(Ordering::Relaxed) < self.body_len()
     }
 
-    /// Whether the caller should time its writes and pass the duration to [`Self::sent`].
+    /// Whether the caller should time its writes and pass the duration to [`Self::on_sent`].
     pub(crate) fn is_measured(&self) -> bool {
         self.measured.load(Ordering::Relaxed)
     }
 
     /// Records a socket write of `bytes` bytes and resets the send timeout. `cost_ns` is the write's duration, or 0 if it was not timed.
-    pub(crate) fn sent(&self, bytes: usize, cost_ns: u64) {
+    pub(crate) fn on_sent(&self, bytes: usize, cost_ns: u64) {
         bump(&self.sent, bytes as u64);
         if cost_ns > 0 {
             bump(&self.cost_ns, cost_ns);
@@ -385,19 +386,19 @@ impl Exchange {
     }
 
     /// Records that a socket write would block. Starts the send timeout unless it is already running.
-    pub(crate) fn refused(&self) {
+    pub(crate) fn on_write_blocked(&self) {
         if self.stalled_ms.load(Ordering::Relaxed) == 0 {
             self.stalled_ms.store(self.clock_ms.load(Ordering::Relaxed).max(1), Ordering::Relaxed);
         }
     }
 
     /// Resets the send timeout. Called for delays that are not the client's fault, such as a disk read.
-    pub(crate) fn resumed(&self) {
+    pub(crate) fn reset_send_timeout(&self) {
         self.stalled_ms.store(0, Ordering::Relaxed);
     }
 
     /// Records that part of the current body has to be read from the disk.
-    pub(crate) fn note_cold(&self) {
+    pub(crate) fn mark_cold(&self) {
         self.cold.store(true, Ordering::Relaxed);
     }
 
@@ -407,15 +408,15 @@ impl Exchange {
     }
 
     /// Records that the write buffers are empty. If the response is complete, logs the request and marks the connection idle.
-    pub(crate) fn flushed(&self) {
+    pub(crate) fn on_flushed(&self) {
         match self.phase() {
             Phase::Flushing => {}
             Phase::Tunnelling => return self.enter(Phase::Tunnelling),
             Phase::Waiting => {
                 // The ends of answers may still be on their way. Answers to pings are shorter, and do not keep a connection open.
                 let sent = self.sent.load(Ordering::Relaxed);
-                self.settle();
-                if sent > CONTROL_BYTES {
+                self.count_sent_and_unpin();
+                if sent > MAX_CONTROL_FLUSH_BYTES {
                     self.enter(Phase::Waiting);
                 }
                 return;
@@ -424,7 +425,7 @@ impl Exchange {
         }
         self.finish_record(true);
         self.end_s3_response();
-        self.settle();
+        self.count_sent_and_unpin();
         self.counters().count_latency(
             self.node.now_ns().saturating_sub(self.started_ns.load(Ordering::Relaxed)),
         );
@@ -433,11 +434,11 @@ impl Exchange {
 
     /// Adds the bytes that an HTTP/2 connection has sent so far to the statistics.
     pub(crate) fn count_sent(&self) {
-        self.settle();
+        self.count_sent_and_unpin();
     }
 
     /// Adds the sent bytes to the statistics, and unpins the cached object that was being sent.
-    fn settle(&self) {
+    fn count_sent_and_unpin(&self) {
         self.count_progress(true);
         let sent = self.sent.load(Ordering::Relaxed);
         self.sent.store(0, Ordering::Relaxed);
@@ -449,8 +450,8 @@ impl Exchange {
             self.route.clear();
             self.counters().count_served_bytes(outcome, sent);
         }
-        let Some(way) = self.way() else { return };
-        self.way.store(NO_WAY, Ordering::Relaxed);
+        let Some(way) = self.read_path() else { return };
+        self.way.store(NO_READ_PATH, Ordering::Relaxed);
         let object = self.sending.lock().take();
         if way == ReadPath::Pread {
             return;
@@ -471,7 +472,7 @@ impl Exchange {
     }
 
     /// Whether the rest of the request body must be read and discarded before the connection is closed.
-    pub(crate) fn lingers(&self) -> bool {
+    pub(crate) fn should_linger(&self) -> bool {
         self.linger.load(Ordering::Relaxed)
     }
 
@@ -498,7 +499,7 @@ impl Exchange {
     }
 
     /// Returns the reason to close the connection now, or `None` if it may stay open.
-    pub(crate) fn cut(&self) -> Option<CutReason> {
+    pub(crate) fn cut_reason(&self) -> Option<CutReason> {
         match self.cut.load(Ordering::Relaxed) {
             NOT_CUT => None,
             1 => Some(CutReason::Idle),
@@ -510,8 +511,8 @@ impl Exchange {
 
     /// Closes the connection if a timeout has expired, or if the cache is reclaiming an object that has no other source. Every timeout is
     /// extended by `slack_ms`, the maximum lag of the thread's coarse clock, so that none fires early.
-    pub(crate) fn check(&self, now_ms: u64, slack_ms: u64) {
-        if self.cut().is_some() {
+    pub(crate) fn check_timeouts(&self, now_ms: u64, slack_ms: u64) {
+        if self.cut_reason().is_some() {
             return;
         }
         self.count_progress(false);
@@ -525,16 +526,18 @@ impl Exchange {
         let cut = match self.phase() {
             Phase::Head if lasts(since_ms, limits.header_timeout) => CutReason::Header,
             // Its task closes it.
-            Phase::Head if self.node.is_draining() && lasts(since_ms, NEW) => return self.wake(),
+            Phase::Head if self.node.is_draining() && lasts(since_ms, NEW_CONNECTION_GRACE) => {
+                return self.wake();
+            }
             Phase::Idle | Phase::Waiting if lasts(since_ms, limits.idle_timeout) => CutReason::Idle,
             Phase::Idle if self.node.is_draining() => return self.wake(),
             // Its task parks it.
-            Phase::Idle if lasts(since_ms, PAUSE) && self.parking.set_busy(false) => {
+            Phase::Idle if lasts(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) => {
                 return self.wake();
             }
             Phase::Receiving if lasts(since_ms, limits.send_timeout) => CutReason::Stalled,
-            Phase::Lingering if lasts(since_ms, LINGER) => CutReason::Idle,
-            Phase::Tunnelling if lasts(since_ms, IDLE_TUNNEL) => CutReason::Idle,
+            Phase::Lingering if lasts(since_ms, LINGER_TIMEOUT) => CutReason::Idle,
+            Phase::Tunnelling if lasts(since_ms, TUNNEL_IDLE_TIMEOUT) => CutReason::Idle,
             Phase::Handling | Phase::Flushing | Phase::Tunnelling
                 if stalled_ms != 0 && lasts(stalled_ms, limits.send_timeout) =>
             {
@@ -566,13 +569,13 @@ impl Drop for Exchange {
             bump(&self.counters().aborted_responses, 1);
         }
         self.finish_record(false);
-        self.settle();
+        self.count_sent_and_unpin();
     }
 }
 
 /// Estimates the total nanoseconds spent on sending `len` bytes: the system call time `calls_ns` plus the deferred cost of copying.
 fn whole_cost_ns(way: ReadPath, len: u64, calls_ns: u64) -> u64 {
-    let later_ns = if way == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_FOR_NS };
+    let later_ns = if way == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_PER_NS };
     calls_ns + later_ns
 }
 

@@ -50,10 +50,13 @@ fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
     if headers.contains_key(X_FORWARDED_FOR) {
         return all(X_FORWARDED_FOR)
             .flat_map(|line| line.split(|byte| *byte == b','))
-            .map(address)
+            .map(parse_address)
             .collect();
     }
-    all(FORWARDED).flat_map(members).map(|element| address(parameter(element, b"for")?)).collect()
+    all(FORWARDED)
+        .flat_map(members)
+        .map(|element| parse_address(parameter(element, b"for")?))
+        .collect()
 }
 
 /// Returns the value of the parameter `name` in one `Forwarded` element, such as `for=192.0.2.1;proto=https`.
@@ -65,7 +68,7 @@ fn parameter<'a>(element: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// Parses an IP address from a forwarding header. Accepts an optional port, brackets and quotes, as in `"[::1]:80"`.
-fn address(text: &[u8]) -> Option<IpAddr> {
+fn parse_address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?.trim();
     let text = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);

@@ -23,12 +23,12 @@ pub(crate) async fn answer(
     // All other private paths are refused by now.
     if uri.path() == health::PATH
         && (authorize(exchange.node(), headers, GuardedAction::Read(health::PATH)).is_err()
-            || !exchange.node().client_lists.admit(exchange.peer()))
+            || !exchange.node().client_lists.allows(exchange.client_ip()))
     {
         return health::answer(exchange.node());
     }
     let missing = match key::from_target(uri.path(), uri.query()) {
-        Ok(key) => match object::of_key(exchange, method, headers, key).await? {
+        Ok(key) => match object::serve_key(exchange, method, headers, key).await? {
             Some(response) => return Ok(response),
             None if uri.path() == health::PATH => return health::answer(exchange.node()),
             None => Problem::not_found(),
@@ -36,7 +36,7 @@ pub(crate) async fn answer(
         Err(error) => error.into(),
     };
     // Another protocol may have an answer.
-    match protocols::missing(exchange, method, uri, headers) {
+    match protocols::handle_not_found(exchange, method, uri, headers) {
         Some(answer) => answer.await,
         None => Err(missing),
     }

@@ -18,11 +18,11 @@ use crate::config::settings::ServedHost;
 pub(crate) fn is_served(target: &Uri, further: &[ServedHost]) -> bool {
     // The target of CONNECT has a host and no scheme: it is no resource.
     let (Some(_), Some(host)) = (target.scheme(), target.host()) else { return true };
-    is_named(host, further, &machine_name()) || address(host).is_some_and(is_of_this_machine)
+    is_named(host, further, &machine_name()) || parse_ip(host).is_some_and(is_local_address)
 }
 
 /// Whether the request has exactly one `Host`, or needs none because it is not HTTP/1.1 (RFC 9112 §3.2).
-pub(super) fn names_one(parts: &Parts) -> bool {
+pub(super) fn has_single_host(parts: &Parts) -> bool {
     let mut hosts = parts.headers.get_all(HOST).iter();
     parts.version != Version::HTTP_11 || (hosts.next().is_some() && hosts.next().is_none())
 }
@@ -34,13 +34,13 @@ pub(super) fn misdirected() -> Problem {
 }
 
 /// Whether a host does not depend on DNS: it is an address, or `localhost` (RFC 6761 §6.3).
-pub(crate) fn is_unambiguous(host: &str) -> bool {
+pub(crate) fn is_ip_or_localhost(host: &str) -> bool {
     let host = host.trim_end_matches('.');
-    is_localhost(host) || address(host).is_some()
+    is_localhost(host) || parse_ip(host).is_some()
 }
 
 /// Whether the request is same-origin: the host and port in its `Origin` header equal its `Host` header.
-pub(crate) fn is_own(origin: &str, host: Option<&str>) -> bool {
+pub(crate) fn is_same_origin(origin: &str, host: Option<&str>) -> bool {
     let authority = origin.parse::<Uri>().ok().and_then(|origin| origin.authority().cloned());
     match (authority, host) {
         (Some(authority), Some(host)) => authority.as_str().eq_ignore_ascii_case(host),
@@ -51,7 +51,7 @@ pub(crate) fn is_own(origin: &str, host: Option<&str>) -> bool {
 /// Whether `host` is safe from DNS rebinding: it is an IP address, `localhost`, the machine's name or one of the names in `further`.
 pub(super) fn is_trusted(host: &str, further: &[ServedHost]) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| {
-        address(authority.host()).is_some() || is_named(authority.host(), further, &machine_name())
+        parse_ip(authority.host()).is_some() || is_named(authority.host(), further, &machine_name())
     })
 }
 
@@ -67,13 +67,13 @@ fn is_localhost(host: &str) -> bool {
     end.eq_ignore_ascii_case("localhost")
 }
 
-fn address(host: &str) -> Option<IpAddr> {
+fn parse_ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
 /// Whether the address belongs to this machine. Asks the system by binding a socket, which fails for addresses of other machines unless
 /// `net.ipv4.ip_nonlocal_bind` is set. Nothing is sent.
-fn is_of_this_machine(address: IpAddr) -> bool {
+fn is_local_address(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let shared = match address {
         IpAddr::V4(v4) => v4.is_broadcast() || v4.is_multicast(),
@@ -81,11 +81,12 @@ fn is_of_this_machine(address: IpAddr) -> bool {
     };
     address.is_loopback()
         || !shared
-            && UdpSocket::bind((address, 0)).map_or_else(|error| says_nothing(&error), |_| true)
+            && UdpSocket::bind((address, 0))
+                .map_or_else(|error| is_out_of_resources(&error), |_| true)
 }
 
 /// Whether `bind` failed for lack of file descriptors or memory. Such an error does not reveal whether the address is local.
-fn says_nothing(error: &io::Error) -> bool {
+fn is_out_of_resources(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let scarce = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
     Errno::from_io_error(error).is_some_and(|errno| scarce.contains(&errno))

@@ -1,7 +1,7 @@
 //! Interim responses (1xx) of an origin on their way to the client (RFC 9110 §15.2).
 //!
 //! hyper's server sends none. So their heads are queued here, and the socket under hyper writes them when hyper has nothing of its
-//! own to write. The service keeps its response back until then ([`InterimResponses::sent`]).
+//! own to write. The service keeps its response back until then ([`InterimResponses::close_and_drain`]).
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
@@ -62,7 +62,7 @@ impl InterimResponses {
     }
 
     /// Whether any 1xx response is waiting to be written.
-    pub(crate) fn waits(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         self.waits.load(Ordering::Acquire)
     }
 
@@ -89,10 +89,10 @@ impl InterimResponses {
     }
 
     /// Stops accepting 1xx responses, and waits until the queued ones are written. Call this before sending the final response.
-    pub(crate) async fn sent(&self) {
+    pub(crate) async fn close_and_drain(&self) {
         self.is_open.store(false, Ordering::Release);
         poll_fn(|cx| {
-            if !self.waits() {
+            if !self.has_pending() {
                 return Poll::Ready(());
             }
             self.queue.lock().service = Some(cx.waker().clone());
@@ -115,10 +115,10 @@ mod tests {
         let interim = InterimResponses::default();
         let link = HeaderMap::from_iter([(http::header::LINK, HeaderValue::from_static("</a>"))]);
         interim.push(StatusCode::EARLY_HINTS, &link);
-        assert!(!interim.waits(), "no request has begun");
+        assert!(!interim.has_pending(), "no request has begun");
         interim.open();
         interim.push(StatusCode::CONTINUE, &link);
-        assert!(!interim.waits());
+        assert!(!interim.has_pending());
         interim.push(StatusCode::EARLY_HINTS, &link);
         interim.push(StatusCode::PROCESSING, &HeaderMap::new());
         let mut seen = Vec::new();
@@ -131,6 +131,6 @@ mod tests {
             String::from_utf8_lossy(&seen),
             "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 102 Processing\r\n\r\n"
         );
-        assert!(!interim.waits());
+        assert!(!interim.has_pending());
     }
 }

@@ -9,7 +9,7 @@ use crate::config::settings::KeptHeaders;
 use crate::objects::fields::CDN_CACHE_CONTROL;
 
 /// The headers that are stored regardless of the settings. Turborepo and huggingface_hub require the last four.
-static USUAL: [HeaderName; 11] = [
+static ALWAYS_STORED_HEADERS: [HeaderName; 11] = [
     CACHE_CONTROL,
     CDN_CACHE_CONTROL,
     CONTENT_DISPOSITION,
@@ -24,13 +24,13 @@ static USUAL: [HeaderName; 11] = [
 ];
 
 /// The name prefix of S3's user metadata headers.
-const USER_METADATA: &str = "x-amz-meta-";
+const USER_METADATA_PREFIX: &str = "x-amz-meta-";
 
 /// The `Content-Encoding` with which S3 clients mark a chunked upload. It describes the transfer, not the stored object.
 const AWS_CHUNKED: &[u8] = b"aws-chunked";
 
 /// Returns the request headers to store with the object, in their original order.
-pub(crate) fn of_request(
+pub(crate) fn headers_to_store(
     headers: &HeaderMap,
     further: &KeptHeaders,
 ) -> Vec<(HeaderName, HeaderValue)> {
@@ -42,26 +42,26 @@ pub(crate) fn of_request(
             .any(|option| option.trim_ascii().eq_ignore_ascii_case(name.as_str().as_bytes()))
     };
     let is_kept = |name: &HeaderName| {
-        let wanted = USUAL.contains(name)
-            || name.as_str().starts_with(USER_METADATA)
+        let wanted = ALWAYS_STORED_HEADERS.contains(name)
+            || name.as_str().starts_with(USER_METADATA_PREFIX)
             || further.contains(name);
         wanted && !of_connection(name)
     };
     headers
         .iter()
-        .filter(|(name, value)| is_kept(name) && !(*name == CONTENT_ENCODING && is_plain(value)))
+        .filter(|(name, value)| is_kept(name) && !(*name == CONTENT_ENCODING && is_identity(value)))
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }
 
 /// Whether `coding` is empty or `identity`. Such a `Content-Encoding` is not sent to clients (RFC 9110 §8.4).
-fn is_plain(coding: &HeaderValue) -> bool {
+fn is_identity(coding: &HeaderValue) -> bool {
     let coding = coding.as_bytes().trim_ascii();
     coding.is_empty() || coding.eq_ignore_ascii_case(b"identity")
 }
 
 /// Whether the body uses S3's `aws-chunked` encoding. The node does not decode it, so the chunk framing would end up in the object.
-pub(crate) fn is_framed(headers: &HeaderMap) -> bool {
+pub(crate) fn is_aws_chunked(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(CONTENT_ENCODING).iter();
     lines
         .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
@@ -95,7 +95,7 @@ mod tests {
         .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
         .into_iter()
         .collect();
-        let kept = of_request(&headers, &further);
+        let kept = headers_to_store(&headers, &further);
         let names: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
         let expected =
             ["cache-control", "link", "link", "x-amz-meta-owner", "x-artifact-tag", "x-build"];

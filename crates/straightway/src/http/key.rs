@@ -66,13 +66,13 @@ pub fn from_target<'a>(path: &'a str, query: Option<&str>) -> Result<Cow<'a, str
 
 /// Normalizes `key` by resolving dot segments (RFC 3986 §5.2.4) and merging repeated slashes. The result is tried when `key` itself has no
 /// object. Returns `None` if `key` is already normalized, or if the result has an empty path or is a reserved key.
-pub(crate) fn resolved(key: &str) -> Option<String> {
-    resolve(key)
+pub(crate) fn normalize(key: &str) -> Option<String> {
+    resolve_dot_segments(key)
         .filter(|other| !other.is_empty() && !other.starts_with('?') && !is_object_key(other))
 }
 
 /// Resolves dot segments and merges repeated slashes. Returns an empty string for the root, and `None` if the path is already normalized.
-fn resolve(key: &str) -> Option<String> {
+fn resolve_dot_segments(key: &str) -> Option<String> {
     let (path, query) = key.find('?').map_or((key, ""), |at| key.split_at(at));
     let end = path.split('/').count() - 1;
     let is_resolved = path.split('/').enumerate().all(|(at, segment)| match segment {
@@ -99,9 +99,10 @@ fn resolve(key: &str) -> Option<String> {
 
 /// Normalizes a key prefix by resolving dot segments and merging repeated slashes. The text after the last slash may be an incomplete
 /// segment, so it is left unchanged. Returns `None` if nothing changes, or if the result is empty or reserved.
-pub(crate) fn resolved_prefix(prefix: &str) -> Option<String> {
+pub(crate) fn normalize_prefix(prefix: &str) -> Option<String> {
     let (folder, rest) = prefix.split_at(prefix.rfind('/')? + 1);
-    Some(resolve(folder)? + rest).filter(|other| !other.is_empty() && !is_object_key(other))
+    Some(resolve_dot_segments(folder)? + rest)
+        .filter(|other| !other.is_empty() && !is_object_key(other))
 }
 
 fn decode(encoded: &str) -> Result<Cow<'_, str>, KeyError> {
@@ -157,8 +158,8 @@ mod tests {
             ("a/..", None),
             ("/\u{1}0", None),
         ] {
-            assert_eq!(resolved(key).as_deref(), expected, "{key}");
-            assert_eq!(expected.and_then(resolved), None, "{key}");
+            assert_eq!(normalize(key).as_deref(), expected, "{key}");
+            assert_eq!(expected.and_then(normalize), None, "{key}");
         }
     }
 
@@ -177,7 +178,7 @@ mod tests {
             ("/", None),
             ("a/../", None),
         ] {
-            assert_eq!(resolved_prefix(prefix).as_deref(), expected, "{prefix}");
+            assert_eq!(normalize_prefix(prefix).as_deref(), expected, "{prefix}");
         }
     }
 

@@ -19,22 +19,22 @@ use super::object_body::{BodyForm, BodyPiece, COPY_BYTES, ObjectBody, WINDOW_BYT
 use super::object_headers::{self, DescribedObject, ObjectHeaders};
 use super::plan;
 use super::problem::Problem;
-use super::protocol_rules::{may_serve, set_type};
+use super::protocol_rules::{may_serve, set_content_type};
 use crate::clock::now_ms;
 use crate::objects::{ArrivingObject, ObjectLocation, RemoteObject};
 
 /// Number of lookups before giving up on an object that keeps disappearing while it is being fetched.
-const TRIES: usize = 3;
+const MAX_LOOKUPS: usize = 3;
 
 /// Serves the object stored under `key`. Returns `None` if there is no such object.
-pub(super) async fn of_key(
+pub(super) async fn serve_key(
     exchange: &Arc<Exchange>,
     method: &Method,
     headers: &mut HeaderMap,
     mut key: Cow<'_, str>,
 ) -> Result<Option<Response<Body>>, Problem> {
     let objects = &exchange.node().objects;
-    for _ in 0..TRIES {
+    for _ in 0..MAX_LOOKUPS {
         // Checked for each lookup, because the key may have been normalized since the last one.
         if let Some(answer) = may_serve(exchange, &key)
             && !answer.await?
@@ -45,28 +45,28 @@ pub(super) async fn of_key(
             ObjectLocation::Here(object, description) => {
                 let known = (&object, description.as_ref());
                 let plan = plan(method, headers, known);
-                match send(exchange, known, plan, method == Method::HEAD, headers).await {
+                match serve_local(exchange, known, plan, method == Method::HEAD, headers).await {
                     Ok(mut response) => {
                         if object.meta().content_type.is_none() {
-                            set_type(exchange.node(), &key, &mut response);
+                            set_content_type(exchange.node(), &key, &mut response);
                         }
                         return Ok(Some(response));
                     }
-                    Err(error) => objects.unreadable(description.as_ref(), error)?,
+                    Err(error) => objects.handle_read_error(description.as_ref(), error)?,
                 }
             }
             ObjectLocation::Elsewhere(remote) => {
                 // Boxed: a connection that is served from this node's cache does not carry the state of a fetch.
-                let answer = Box::pin(elsewhere(exchange, &remote, method, headers));
+                let answer = Box::pin(serve_remote(exchange, &remote, method, headers));
                 if let Some(mut response) = answer.await? {
                     if remote.description().meta().content_type.is_none() {
-                        set_type(exchange.node(), &key, &mut response);
+                        set_content_type(exchange.node(), &key, &mut response);
                     }
                     return Ok(Some(response));
                 }
             }
             ObjectLocation::Nothing => {
-                let Some(resolved) = key::resolved(&key) else { return Ok(None) };
+                let Some(resolved) = key::normalize(&key) else { return Ok(None) };
                 key = Cow::Owned(resolved);
             }
         }
@@ -78,30 +78,30 @@ pub(super) async fn of_key(
 
 /// Serves an object that only other cluster members hold. Conditions and ranges are evaluated on its metadata first, to avoid a needless
 /// transfer. Returns `None` if the object is now stored locally, so the caller should look it up again.
-async fn elsewhere(
+async fn serve_remote(
     exchange: &Arc<Exchange>,
     remote: &RemoteObject,
     method: &Method,
     headers: &mut HeaderMap,
 ) -> Result<Option<Response<Body>>, Problem> {
     let len = remote.description().len();
-    let mut head = ObjectHeaders::of_description(remote.description());
-    let mut plan = plan::of(method, headers, len, &head, now_ms());
+    let mut head = ObjectHeaders::from_description(remote.description());
+    let mut plan = plan::evaluate(method, headers, len, &head, now_ms());
     let body = match &plan {
         ReadPlan::Whole if method != Method::HEAD && len > 0 => {
-            let Some(begun) = remote.whole().await? else { return Ok(None) };
-            arriving(exchange, 0..len, begun)
+            let Some(begun) = remote.fetch_whole().await? else { return Ok(None) };
+            arriving_body(exchange, 0..len, begun)
         }
         ReadPlan::Single(range) => {
-            arriving(exchange, range.clone(), remote.part(range.clone()).await?)
+            arriving_body(exchange, range.clone(), remote.fetch_range(range.clone()).await?)
         }
         ReadPlan::Multi(..) => {
-            if remote.bring().await? {
+            if remote.copy_to_cache().await? {
                 return Ok(None);
             }
             // An object that cannot be kept here is sent as a whole, because ranges may be ignored (RFC 9110 §14.2).
             plan = ReadPlan::Whole;
-            arriving(exchange, 0..len, remote.part(0..len).await?)
+            arriving_body(exchange, 0..len, remote.fetch_range(0..len).await?)
         }
         _ => Body::Empty,
     };
@@ -110,21 +110,23 @@ async fn elsewhere(
     Ok(Some(respond(&mut head, &plan, len, body, headers, now_ms())))
 }
 
-fn arriving(exchange: &Arc<Exchange>, range: Range<u64>, begun: ArrivingObject) -> Body {
+fn arriving_body(exchange: &Arc<Exchange>, range: Range<u64>, begun: ArrivingObject) -> Body {
     exchange.start_body(ReadPath::Pread, range.end - range.start, None);
     Body::Arriving(Box::new(ArrivingBody::new(exchange.clone(), range, begun)))
 }
 
 fn plan(method: &Method, headers: &HeaderMap, known: DescribedObject<'_>) -> ReadPlan {
-    if plan::is_plain(headers) {
+    if plan::is_unconditional_full_read(headers) {
         return ReadPlan::Whole;
     }
-    object_headers::of(known, |head| plan::of(method, headers, known.0.len(), head, now_ms()))
+    object_headers::with_cached(known, |head| {
+        plan::evaluate(method, headers, known.0.len(), head, now_ms())
+    })
 }
 
 /// Builds the response for a locally stored object. May clear or take the request's `headers` map, to reuse its allocation for the
 /// response. On an error, `headers` is unchanged.
-async fn send(
+async fn serve_local(
     exchange: &Arc<Exchange>,
     known: DescribedObject<'_>,
     mut plan: ReadPlan,
@@ -134,19 +136,22 @@ async fn send(
     let object = known.0;
     let len = object.len();
     let body = match &mut plan {
-        ReadPlan::Whole if !head_only && len > 0 => single(exchange, object, 0..len).await?,
-        ReadPlan::Single(range) => single(exchange, object, range.clone()).await?,
+        ReadPlan::Whole if !head_only && len > 0 => {
+            single_range_body(exchange, object, 0..len).await?
+        }
+        ReadPlan::Single(range) => single_range_body(exchange, object, range.clone()).await?,
         ReadPlan::Multi(ranges, boundary) => {
             *boundary = exchange.node().next_boundary();
-            let content_type = object_headers::of(known, |head| head.content_type().clone());
-            several(exchange, object, ranges, boundary, &content_type)
+            let content_type =
+                object_headers::with_cached(known, |head| head.content_type().clone());
+            multipart_body(exchange, object, ranges, boundary, &content_type)
         }
         _ => Body::Empty,
     };
     let now_ms = now_ms();
-    Ok(object_headers::of(known, |head| {
+    Ok(object_headers::with_cached(known, |head| {
         let is_whole = matches!(plan, ReadPlan::Whole) && !matches!(body, Body::Empty);
-        if is_whole && let Some(ready) = head.repeated_hit(now_ms) {
+        if is_whole && let Some(ready) = head.cached_hit_headers(now_ms) {
             let mut response = Response::new(body);
             *response.headers_mut() = ready.clone();
             return response;
@@ -168,24 +173,24 @@ fn respond(
 ) -> Response<Body> {
     let status = match plan {
         ReadPlan::Whole => {
-            head.representation(headers, now_ms);
+            head.add_representation(headers, now_ms);
             if matches!(body, Body::Empty) {
-                head.whole_length(headers);
+                head.set_full_length(headers);
             }
             StatusCode::OK
         }
         ReadPlan::Single(range) => {
-            head.representation(headers, now_ms);
+            head.add_representation(headers, now_ms);
             headers.insert(CONTENT_RANGE, content_range(range, len));
             StatusCode::PARTIAL_CONTENT
         }
         ReadPlan::Multi(_, boundary) => {
-            head.representation(headers, now_ms);
+            head.add_representation(headers, now_ms);
             headers.insert(CONTENT_TYPE, MultipartFraming::content_type(boundary));
             StatusCode::PARTIAL_CONTENT
         }
         ReadPlan::NotModified => {
-            head.validators(headers, now_ms);
+            head.add_validators(headers, now_ms);
             StatusCode::NOT_MODIFIED
         }
         ReadPlan::Failed => return refuse(Problem::precondition(), headers),
@@ -205,13 +210,13 @@ fn refuse(problem: Problem, headers: &mut HeaderMap) -> Response<Body> {
 }
 
 /// Creates the response body for one byte range of `object`, and prepares its first bytes for sending.
-pub(super) async fn single(
+pub(super) async fn single_range_body(
     exchange: &Arc<Exchange>,
     object: &Object,
     range: Range<u64>,
 ) -> Result<Body, CacheError> {
     let len = range.end - range.start;
-    let (way, form) = way_out(exchange, object, len);
+    let (way, form) = choose_read_path(exchange, object, len);
     // The first bytes are read before the head is sent, so that damage is a miss.
     let (first, is_cold) = match &form {
         BodyForm::Copied => {
@@ -219,7 +224,7 @@ pub(super) async fn single(
             if len <= COPY_BYTES {
                 return Ok(Body::Once(object.read(range, exchange.copy_reason()).await?));
             }
-            let body = ObjectBody::single(exchange.clone(), object.clone(), form, range);
+            let body = ObjectBody::single_range(exchange.clone(), object.clone(), form, range);
             return Ok(Body::Object(Box::new(body)));
         }
         BodyForm::Framed => match object.next_bytes_now(&range) {
@@ -240,24 +245,24 @@ pub(super) async fn single(
     let needs_pin = !is_whole || matches!(form, BodyForm::Mapped(_));
     exchange.start_body(way, len, needs_pin.then(|| object.clone()));
     if is_cold {
-        exchange.note_cold();
+        exchange.mark_cold();
     }
     Ok(match first {
         Some(whole) if is_whole => {
             if matches!(form, BodyForm::Framed) {
-                exchange.note_framed(&whole);
+                exchange.mark_copied_unless_framed(&whole);
             }
             Body::Once(whole)
         }
         first => {
-            let body = ObjectBody::single(exchange.clone(), object.clone(), form, range);
+            let body = ObjectBody::single_range(exchange.clone(), object.clone(), form, range);
             Body::Object(Box::new(body.starting_with(first)))
         }
     })
 }
 
 /// Creates a `multipart/byteranges` body for several ranges of `object` (RFC 9110 §14.6).
-fn several(
+fn multipart_body(
     exchange: &Arc<Exchange>,
     object: &Object,
     ranges: &[Range<u64>],
@@ -272,15 +277,15 @@ fn several(
     }
     pieces.push_back(BodyPiece::Framing(framing.end()));
     let len = ranges.iter().map(|range| range.end - range.start).sum();
-    let (way, form) = way_out(exchange, object, len);
+    let (way, form) = choose_read_path(exchange, object, len);
     exchange.start_body(way, len, Some(object.clone()));
-    Body::Object(Box::new(ObjectBody::several(exchange.clone(), object.clone(), form, pieces)))
+    Body::Object(Box::new(ObjectBody::multipart(exchange.clone(), object.clone(), form, pieces)))
 }
 
 /// Chooses how to send `len` bytes of `object`, preferring a zero-copy method.
-fn way_out(exchange: &Exchange, object: &Object, len: u64) -> (ReadPath, BodyForm) {
+fn choose_read_path(exchange: &Exchange, object: &Object, len: u64) -> (ReadPath, BodyForm) {
     let copied = (ReadPath::Pread, BodyForm::Copied);
-    if exchange.copies() || object.is_better_copied() {
+    if exchange.must_copy() || object.is_better_copied() {
         return copied;
     }
     match object.way_to_send(len, false) {

@@ -106,7 +106,7 @@ impl fmt::Debug for ObjectBody {
 
 impl ObjectBody {
     /// Creates a body that streams one byte range of `object`.
-    pub(crate) fn single(
+    pub(crate) fn single_range(
         exchange: Arc<Exchange>,
         object: Object,
         form: BodyForm,
@@ -135,7 +135,7 @@ impl ObjectBody {
     }
 
     /// Creates a multipart body that streams `pieces`, which are byte ranges of `object` and the framing between them.
-    pub(crate) fn several(
+    pub(crate) fn multipart(
         exchange: Arc<Exchange>,
         object: Object,
         form: BodyForm,
@@ -162,7 +162,7 @@ impl ObjectBody {
                 None => return Poll::Ready(None),
             }
         }
-        let window = self.window(&self.span);
+        let window = self.next_window(&self.span);
         let bytes = match ready!(self.poll_window(cx, &window)) {
             Ok(bytes) => bytes,
             Err(error) => {
@@ -171,11 +171,11 @@ impl ObjectBody {
             }
         };
         if matches!(self.form, BodyForm::Framed) {
-            self.exchange.note_framed(&bytes);
+            self.exchange.mark_copied_unless_framed(&bytes);
         }
         self.span.start += bytes.len() as u64;
         self.remaining -= bytes.len() as u64;
-        self.look_ahead();
+        self.read_ahead();
         Poll::Ready(Some(Ok(bytes)))
     }
 
@@ -197,10 +197,10 @@ impl ObjectBody {
             match ready {
                 Some(bytes) => return Poll::Ready(Ok(bytes)),
                 // A copy does not tell whether it came from the disk.
-                None => self.exchange.note_cold(),
+                None => self.exchange.mark_cold(),
             }
         }
-        let mut job = self.job.take().unwrap_or_else(|| self.start(window.clone()));
+        let mut job = self.job.take().unwrap_or_else(|| self.start_read(window.clone()));
         let result = job.as_mut().poll(cx);
         if result.is_pending() {
             self.job = Some(job);
@@ -208,7 +208,7 @@ impl ObjectBody {
         result
     }
 
-    fn start(&self, window: Range<u64>) -> Job {
+    fn start_read(&self, window: Range<u64>) -> Job {
         let object = self.object.clone();
         let reason = self.exchange.copy_reason();
         let mapped = match &self.form {
@@ -223,13 +223,13 @@ impl ObjectBody {
     }
 
     /// Starts reading and verifying the next chunks in the background while the current chunk is sent.
-    fn look_ahead(&mut self) {
+    fn read_ahead(&mut self) {
         self.ahead = self.object.read_ahead(&self.span, self.ahead, self.exchange.is_cold());
     }
 
     /// Returns the prefix of `span` to send next. For a mapped body it ends at the cache's next checksum boundary, and for a copied body at
     /// the next multiple of [`COPY_BYTES`].
-    fn window(&self, span: &Range<u64>) -> Range<u64> {
+    fn next_window(&self, span: &Range<u64>) -> Range<u64> {
         let end = match self.form {
             BodyForm::Framed => span.end,
             BodyForm::Mapped(_) => self.object.window_at(span.start).end,

@@ -35,7 +35,7 @@ thread_local! {
 pub(crate) type DescribedObject<'a> = (&'a Object, Option<&'a ObjectDescription>);
 
 /// Calls `with` on the object's formatted response headers, which come from a thread-local cache if possible.
-pub(crate) fn of<R>(
+pub(crate) fn with_cached<R>(
     (object, description): DescribedObject<'_>,
     with: impl FnOnce(&mut ObjectHeaders) -> R,
 ) -> R {
@@ -90,32 +90,33 @@ pub(crate) struct ObjectHeaders {
 impl ObjectHeaders {
     fn new(version: Option<Version>, meta: &ObjectMeta, fields: StoredFields) -> Self {
         let stored_ms = meta.stored_ms;
-        let is_repeated = |(name, _): &(HeaderName, HeaderValue)| REPEATED.contains(name);
+        let is_repeated =
+            |(name, _): &(HeaderName, HeaderValue)| NOT_MODIFIED_HEADERS.contains(name);
         let (mut kept, others): (Vec<_>, Vec<_>) = fields.list.into_iter().partition(is_repeated);
         let repeated = kept.len();
         let says_lifetime = kept.iter().any(|(name, value)| {
             [CDN_CACHE_CONTROL, EXPIRES].contains(name)
-                || *name == CACHE_CONTROL && cache_control::says_lifetime(value.as_bytes())
+                || *name == CACHE_CONTROL && cache_control::has_lifetime_directive(value.as_bytes())
         });
         kept.extend(others);
         let lifetime_ms = meta.expires_ms.map(|end_ms| end_ms.saturating_sub(stored_ms));
         let cache_lines = kept.iter().filter(|(name, _)| *name == CACHE_CONTROL);
         let reader_lifetime =
-            cache_control::reader_lifetime(cache_lines.map(|(_, value)| value.as_bytes()));
+            cache_control::downstream_lifetime(cache_lines.map(|(_, value)| value.as_bytes()));
         Self {
             version,
-            etag: value(etag::of(meta)),
-            last_modified: value(format_date(meta.last_modified_ms)),
+            etag: to_header_value(etag::of(meta)),
+            last_modified: to_header_value(format_date(meta.last_modified_ms)),
             content_type: meta
                 .content_type
                 .as_deref()
-                .map_or(OCTET_STREAM, |kind| value(kind.to_owned())),
-            repr_digest: meta.digest.as_ref().map(|bytes| value(digest::format(bytes))),
+                .map_or(OCTET_STREAM, |kind| to_header_value(kind.to_owned())),
+            repr_digest: meta.digest.as_ref().map(|bytes| to_header_value(digest::format(bytes))),
             length: HeaderValue::from(meta.len),
             // The object's own caching headers take precedence, because they carry more than the lifetime.
             lifetime: lifetime_ms
                 .filter(|_| !says_lifetime)
-                .map(|lifetime_ms| value(format!("max-age={}", lifetime_ms / 1000))),
+                .map(|lifetime_ms| to_header_value(format!("max-age={}", lifetime_ms / 1000))),
             ages: !says_lifetime
                 || reader_lifetime
                     .is_some_and(|stated| lifetime_ms == u64::try_from(stated.as_millis()).ok()),
@@ -131,12 +132,12 @@ impl ObjectHeaders {
     }
 
     /// Builds the response headers from cluster metadata, for an object that has no local copy.
-    pub(crate) fn of_description(description: &ObjectDescription) -> Self {
+    pub(crate) fn from_description(description: &ObjectDescription) -> Self {
         Self::new(None, &description.meta(), description.fields())
     }
 
     /// Returns the validators (`ETag` and modification time) for evaluating conditional requests.
-    pub(crate) fn current(&self) -> Current<'_> {
+    pub(crate) fn current_validators(&self) -> Current<'_> {
         Current { etag: self.etag.as_bytes(), last_modified_ms: self.last_modified_ms }
     }
 
@@ -157,8 +158,8 @@ impl ObjectHeaders {
     }
 
     /// Adds the headers that 200, 206 and 304 have in common.
-    pub(crate) fn validators(&mut self, headers: &mut HeaderMap, now_ms: u64) {
-        self.turn_to(now_ms);
+    pub(crate) fn add_validators(&mut self, headers: &mut HeaderMap, now_ms: u64) {
+        self.advance_clock(now_ms);
         let date = date::value(now_ms);
         headers.insert(ETAG, self.etag.clone());
         // Never later than the answer itself (RFC 9110 §8.8.2.1), as it would be after a clock was set back.
@@ -173,8 +174,8 @@ impl ObjectHeaders {
     }
 
     /// Adds the headers that 200 and 206 have in common.
-    pub(crate) fn representation(&mut self, headers: &mut HeaderMap, now_ms: u64) {
-        self.validators(headers, now_ms);
+    pub(crate) fn add_representation(&mut self, headers: &mut HeaderMap, now_ms: u64) {
+        self.add_validators(headers, now_ms);
         headers.insert(CONTENT_TYPE, self.content_type.clone());
         headers.insert(ACCEPT_RANGES, BYTES);
         if let Some(digest) = &self.repr_digest {
@@ -184,7 +185,7 @@ impl ObjectHeaders {
     }
 
     /// Sets `Content-Length` to the size of the whole object.
-    pub(crate) fn whole_length(&self, headers: &mut HeaderMap) {
+    pub(crate) fn set_full_length(&self, headers: &mut HeaderMap) {
         headers.insert(CONTENT_LENGTH, self.length.clone());
     }
 
@@ -192,19 +193,19 @@ impl ObjectHeaders {
     ///
     /// Cloning a header map is three times as fast as building it. The map is cached only from the second hit on, so a rarely read object
     /// does not pay for both building and cloning.
-    pub(crate) fn repeated_hit(&mut self, now_ms: u64) -> Option<&HeaderMap> {
+    pub(crate) fn cached_hit_headers(&mut self, now_ms: u64) -> Option<&HeaderMap> {
         if now_ms / 1000 != self.second {
             return None;
         }
         if self.hit.is_none() {
             let mut headers = HeaderMap::from_iter([(CACHE_STATUS, HIT)]);
-            self.representation(&mut headers, now_ms);
+            self.add_representation(&mut headers, now_ms);
             self.hit = Some(Box::new(headers));
         }
         self.hit.as_deref()
     }
 
-    fn turn_to(&mut self, now_ms: u64) {
+    fn advance_clock(&mut self, now_ms: u64) {
         let second = now_ms / 1000;
         if second == self.second {
             return;
@@ -218,7 +219,7 @@ impl ObjectHeaders {
 }
 
 /// The stored headers that a 304 response includes, because they may change while the body stays the same (RFC 9110 §15.4.5).
-static REPEATED: [HeaderName; 5] =
+static NOT_MODIFIED_HEADERS: [HeaderName; 5] =
     [CACHE_CONTROL, CDN_CACHE_CONTROL, EXPIRES, VARY, CONTENT_LOCATION];
 
 fn append(headers: &mut HeaderMap, fields: &[(HeaderName, HeaderValue)]) {
@@ -232,7 +233,7 @@ const BYTES: HeaderValue = HeaderValue::from_static("bytes");
 const ZERO: HeaderValue = HeaderValue::from_static("0");
 
 /// Converts `text` to a header value. Invalid text, which only a stored content type can be, becomes `application/octet-stream`.
-fn value(text: String) -> HeaderValue {
+fn to_header_value(text: String) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(text)).unwrap_or(OCTET_STREAM)
 }
 
@@ -287,10 +288,10 @@ mod tests {
                 ObjectHeaders::new(None, &meta(), StoredFields { list, ..StoredFields::default() });
             // At the end, the clock is set back to before the object was stored.
             for now_ms in [1_300_000, 1_301_000, 999_000] {
-                assert_eq!(head.repeated_hit(now_ms), None);
+                assert_eq!(head.cached_hit_headers(now_ms), None);
                 let mut first = HeaderMap::from_iter([(CACHE_STATUS, HIT)]);
-                head.representation(&mut first, now_ms);
-                assert_eq!(head.repeated_hit(now_ms + 999), Some(&first));
+                head.add_representation(&mut first, now_ms);
+                assert_eq!(head.cached_hit_headers(now_ms + 999), Some(&first));
             }
         }
     }
@@ -309,7 +310,7 @@ mod tests {
             let fields =
                 StoredFields { list: list.into_iter().collect(), ..StoredFields::default() };
             let mut headers = HeaderMap::new();
-            ObjectHeaders::new(None, &meta(), fields).validators(&mut headers, 1_300_999);
+            ObjectHeaders::new(None, &meta(), fields).add_validators(&mut headers, 1_300_999);
             assert_eq!(headers[AGE], age, "{expected}");
             let lines: Vec<_> =
                 headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes).collect();

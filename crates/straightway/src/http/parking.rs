@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// A connection counts as busy, and keeps its buffers, if the gaps between its requests are shorter than this.
-pub(super) const PAUSE: Duration = Duration::from_millis(500);
+pub(super) const MAX_BUSY_GAP: Duration = Duration::from_millis(500);
 
 /// Tracks whether an idle connection can be parked, which frees its buffers. The request handler, the socket and the timeout check all use
 /// this on the same thread.
@@ -32,7 +32,7 @@ impl ParkingState {
     }
 
     /// Records a request without a body, which implies that hyper has finished reading all earlier bodies.
-    pub(super) fn no_body(&self) {
+    pub(super) fn on_bodyless_request(&self) {
         self.open_body.store(0, Relaxed);
     }
 
@@ -46,13 +46,13 @@ impl ParkingState {
     /// Records that the body with this sequence number has ended. Has no effect if the next request has already begun.
     pub(super) fn body_ended(&self, number: u64) {
         if self.open_body.load(Relaxed) == number {
-            self.no_body();
+            self.on_bodyless_request();
         }
     }
 
     /// Whether the connection may free its parser and buffers after a response. hyper must be waiting for the next request head, because a
     /// new parser would mistake the rest of a body for a request.
-    pub(super) fn is_due(&self) -> bool {
+    pub(super) fn may_park(&self) -> bool {
         !self.is_busy.load(Relaxed)
             && self.is_starved.load(Relaxed)
             && self.open_body.load(Relaxed) == 0
@@ -70,10 +70,10 @@ mod tests {
         let first = parking.body_began();
         let second = parking.body_began();
         parking.body_ended(first);
-        assert!(!parking.is_due());
+        assert!(!parking.may_park());
         parking.body_ended(second);
-        assert!(parking.is_due());
+        assert!(parking.may_park());
         parking.set_busy(true);
-        assert!(!parking.is_due());
+        assert!(!parking.may_park());
     }
 }

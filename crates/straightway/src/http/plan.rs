@@ -8,14 +8,21 @@ use straightway_proxy::read_plan::ReadPlan;
 use super::object_headers::ObjectHeaders;
 
 /// Evaluates the request's conditional and `Range` headers against an object of `len` bytes.
-pub(crate) fn of(
+pub(crate) fn evaluate(
     method: &Method,
     headers: &HeaderMap,
     len: u64,
     head: &ObjectHeaders,
     now_ms: u64,
 ) -> ReadPlan {
-    match ReadPlan::of(method, headers, head.current(), head.has_strong_date(), len, now_ms) {
+    match ReadPlan::of(
+        method,
+        headers,
+        head.current_validators(),
+        head.has_strong_date(),
+        len,
+        now_ms,
+    ) {
         // Clients would apply the content coding to the whole multipart body. Ranges may be ignored (RFC 9110 §14.2).
         ReadPlan::Multi(..) if head.is_encoded() => ReadPlan::Whole,
         plan => plan,
@@ -23,7 +30,7 @@ pub(crate) fn of(
 }
 
 /// Whether the request has no conditional or `Range` headers, so the whole object is sent. This is the common case.
-pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
+pub(crate) fn is_unconditional_full_read(headers: &HeaderMap) -> bool {
     !headers.keys().any(|name| {
         name == IF_NONE_MATCH
             || name == IF_MODIFIED_SINCE

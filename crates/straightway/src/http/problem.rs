@@ -42,7 +42,7 @@ impl Problem {
     }
 
     /// Appends `fact` to the error message.
-    pub(crate) fn besides(self, fact: &str) -> Self {
+    pub(crate) fn append_detail(self, fact: &str) -> Self {
         Self { detail: format!("{}. Besides, {fact}", self.detail), ..self }
     }
 
@@ -68,7 +68,7 @@ impl Problem {
 
     /// A 401 error for a read, with both a `Bearer` and a `Basic` challenge. `Basic` makes browsers, git and similar clients send a
     /// password.
-    pub(crate) fn login() -> Self {
+    pub(crate) fn login_required() -> Self {
         let detail = "this path needs a token; send Authorization: Bearer TOKEN, or the token as the password of any user";
         let [bearer, basic] = ["Bearer realm=\"straightway\"", "Basic realm=\"straightway\""]
             .map(HeaderValue::from_static);
@@ -79,7 +79,7 @@ impl Problem {
 
     /// Creates a 401 error with only a `Basic` challenge. Used for container clients, which would treat a `Bearer` realm as the URL of a
     /// token service.
-    pub(crate) fn basic_login() -> Self {
+    pub(crate) fn basic_login_required() -> Self {
         let detail = "this path needs a token; log in with the token as the password of any user";
         let challenge = HeaderValue::from_static("Basic realm=\"straightway\"");
         Self::new(StatusCode::UNAUTHORIZED, detail).with(WWW_AUTHENTICATE, challenge)
@@ -99,7 +99,7 @@ impl Problem {
     }
 
     /// Creates a 426 error that asks the client to upgrade to `protocol` (RFC 9110 §15.5.22).
-    pub(crate) fn upgrade(protocol: &'static str, detail: &'static str) -> Self {
+    pub(crate) fn upgrade_required(protocol: &'static str, detail: &'static str) -> Self {
         Self::new(StatusCode::UPGRADE_REQUIRED, detail)
             .with(UPGRADE, HeaderValue::from_static(protocol))
             .with(CONNECTION, HeaderValue::from_static("Upgrade"))

@@ -18,14 +18,14 @@ type MayServe<'a> = Pin<Box<dyn Future<Output = Result<bool, Problem>> + Send + 
 /// Returns a future that checks whether the protocol enabled for `key` allows serving the object. Returns `None` if no check is needed,
 /// which is the case for all protocols but Bazel.
 pub(super) fn may_serve<'a>(exchange: &'a Arc<Exchange>, key: &'a str) -> Option<MayServe<'a>> {
-    let is_bazel = exchange.node().manner(key).protocol == Some(Protocol::Bazel);
+    let is_bazel = exchange.node().protocols_for(key).protocol == Some(Protocol::Bazel);
     is_bazel.then(|| Box::pin(bazel::is_complete(exchange, key)) as MayServe<'_>)
 }
 
 /// Replaces the default `Content-Type` with one derived from the file extension of `key`, if `--web` applies to that key.
-pub(super) fn set_type(node: &NodeState, key: &str, response: &mut Response<Body>) {
+pub(super) fn set_content_type(node: &NodeState, key: &str, response: &mut Response<Body>) {
     let headers = response.headers_mut();
-    if node.manner(key).web
+    if node.protocols_for(key).web
         && headers.get(CONTENT_TYPE).is_some_and(|value| value == "application/octet-stream")
         && let Some(media_type) = media_type::of_name(key)
     {

@@ -23,15 +23,15 @@ use super::request_body::RequestBody;
 use super::{purge, tunnel};
 use crate::auth::GuardedAction;
 use crate::state::NodeState;
-pub(crate) use reply::problem;
+pub(crate) use reply::problem_from_error;
 use reply::respond;
-pub(super) use request::{host_of, request, route};
+pub(super) use request::{build_request, find_route, host_of};
 use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};
 use upload::ForwardedBody;
 
 /// Maximum number of attempts to serve a request through the cache. If the stored response is unreadable each time, the request bypasses
 /// the cache.
-const TRIES: usize = 3;
+const MAX_CACHE_ATTEMPTS: usize = 3;
 
 /// Handles a request that matches `route`, from the cache or the origin.
 pub(super) async fn answer(
@@ -47,10 +47,10 @@ pub(super) async fn answer(
         return purge::answer_key(exchange, &parts.headers, key).boxed().await;
     }
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
-    let is_websocket = tunnel::is_asked_for(&parts);
+    let is_websocket = tunnel::is_websocket_upgrade(&parts);
     let version = parts.version;
     let is_forwarded = !is_read || !body.is_end_stream() || is_websocket;
-    if let Err(problem) = fits_bucket(&route, &parts, is_forwarded) {
+    if let Err(problem) = check_bucket_request(&route, &parts, is_forwarded) {
         if !body.is_end_stream() {
             exchange.linger();
         }
@@ -60,7 +60,7 @@ pub(super) async fn answer(
     if is_forwarded
         && exchange.node().tokens.guard_reads()
         && is_listed(exchange, &route) != Some(true)
-        && let Err(problem) = may_forward(exchange.node(), &route, &parts)
+        && let Err(problem) = authorize_forward(exchange.node(), &route, &parts)
     {
         if !route.may_only_read(&parts.method, parts.uri.path()) {
             if !body.is_end_stream() {
@@ -71,7 +71,7 @@ pub(super) async fn answer(
         // The admission has checked the right to read.
         may_write = false;
     }
-    if let Err(problem) = is_supported(&parts) {
+    if let Err(problem) = check_supported(&parts) {
         exchange.linger();
         return Err(problem);
     }
@@ -81,7 +81,7 @@ pub(super) async fn answer(
     {
         Box::pin(require_stored(exchange, origins, &route, &parts)).await?;
     }
-    let request = request(exchange, route, parts);
+    let request = build_request(exchange, route, parts);
     // Before anything is looked up.
     let applied = if exchange.client.is_member() { origins.applied() } else { None };
     let mut response = if is_forwarded {
@@ -112,7 +112,7 @@ async fn require_stored(
     }
     let mut get = parts.clone();
     get.method = Method::GET;
-    match origins.check(&request(exchange, route.clone(), get)).await.stored {
+    match origins.check(&build_request(exchange, route.clone(), get)).await.stored {
         Some(_) => Ok(()),
         None => Err(Problem::new(
             StatusCode::GATEWAY_TIMEOUT,
@@ -123,14 +123,14 @@ async fn require_stored(
 
 /// Checks that the client may have this request forwarded to the origin. If the path or any alias of it is private, the client needs the
 /// same read or write permission as for local access.
-fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
+fn authorize_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
     let path = parts.uri.path();
     let headers = &parts.headers;
     let aliases = route.aliases_as_forwarded(&parts.uri);
     if matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return authorize_aliases(node, headers, &aliases, GuardedAction::Read);
     }
-    if node.tokens.make_private(path) {
+    if node.tokens.is_private(path) {
         authorize(node, headers, GuardedAction::Write(path))?;
     }
     authorize_aliases(node, headers, &aliases, GuardedAction::Write)
@@ -138,7 +138,7 @@ fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Pro
 
 /// Rejects a request that the proxy would refuse to sign for an S3 bucket origin. Rejecting it early keeps it from being counted as an
 /// origin failure.
-fn fits_bucket(route: &Route, parts: &Parts, is_forwarded: bool) -> Result<(), Problem> {
+fn check_bucket_request(route: &Route, parts: &Parts, is_forwarded: bool) -> Result<(), Problem> {
     if is_forwarded && route.settings.bucket.is_some() {
         return Err(Problem::method("GET, HEAD"));
     }
@@ -146,7 +146,7 @@ fn fits_bucket(route: &Route, parts: &Parts, is_forwarded: bool) -> Result<(), P
     refusal.map_or(Ok(()), |why| Err(Problem::new(StatusCode::FORBIDDEN, why.to_string())))
 }
 
-fn is_supported(parts: &Parts) -> Result<(), Problem> {
+fn check_supported(parts: &Parts) -> Result<(), Problem> {
     let mut codings = parts.headers.get_all(TRANSFER_ENCODING).iter();
     let is_chunked =
         |coding: &HeaderValue| coding.as_bytes().trim_ascii().eq_ignore_ascii_case(b"chunked");
@@ -163,7 +163,11 @@ fn is_supported(parts: &Parts) -> Result<(), Problem> {
 
 /// Builds the extensions that tie the upstream request to the client's connection: a callback that forwards 1xx responses, and the state of
 /// any authentication handshake.
-fn extensions(exchange: &Arc<Exchange>, request: &ProxyRequest, version: Version) -> Extensions {
+fn upstream_extensions(
+    exchange: &Arc<Exchange>,
+    request: &ProxyRequest,
+    version: Version,
+) -> Extensions {
     // Older clients do not know them (RFC 9110 §15.2).
     let mut extensions =
         if version == Version::HTTP_11 { exchange.interim_responses() } else { Extensions::new() };
@@ -182,16 +186,17 @@ async fn get(
     request: &Arc<ProxyRequest>,
     version: Version,
 ) -> Result<Response<Body>, Problem> {
-    for _ in 0..TRIES {
-        let response = origins.get(request, || extensions(exchange, request, version)).await;
+    for _ in 0..MAX_CACHE_ATTEMPTS {
+        let response =
+            origins.get(request, || upstream_extensions(exchange, request, version)).await;
         // The cache drops a response that it cannot read, so the next try fetches it anew.
         if let Some(response) = respond(exchange, request, response).await? {
             return Ok(response);
         }
     }
     let response =
-        origins.pass(request, Forward::Miss, extensions(exchange, request, version)).await;
-    Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable)
+        origins.pass(request, Forward::Miss, upstream_extensions(exchange, request, version)).await;
+    Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable_error)
 }
 
 /// Sends a request to the origin without asking the cache.
@@ -210,16 +215,16 @@ async fn forward(
     let (present, has_left) = oneshot::channel();
     let body =
         ForwardedBody { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
-    let mut extensions = extensions(exchange, request, version);
+    let mut extensions = upstream_extensions(exchange, request, version);
     if !may_write {
         extensions.insert(ReadOnlyClient);
     }
     let response = origins.forward(request, body, extensions).await;
     // The rest of the body may still be on its way.
     let _ = present.send(());
-    respond(exchange, request, response).await?.ok_or_else(unreadable)
+    respond(exchange, request, response).await?.ok_or_else(unreadable_error)
 }
 
-fn unreadable() -> Problem {
+fn unreadable_error() -> Problem {
     Problem::busy("the stored response cannot be read; check the cache's disk")
 }

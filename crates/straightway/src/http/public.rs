@@ -26,7 +26,7 @@ fn without_prefix(node: &NodeState, parts: &Parts) -> Option<Uri> {
     let mut pieces = parts.uri.clone().into_parts();
     pieces.path_and_query = Some(rest.parse().ok()?);
     let shorter = Uri::from_parts(pieces).ok()?;
-    let routes = node.proxied()?.routes.load();
+    let routes = node.proxy()?.routes.load();
     let host = host_of(&parts.uri, &parts.headers);
     // A route for all paths fits either way, so it does not show what the proxy does.
     let names_route = |uri: &Uri| matches!(routes.choose(host, uri.path()), Ok(Some(route)) if route.settings.path.len() > 1);
@@ -38,12 +38,12 @@ fn without_prefix(node: &NodeState, parts: &Parts) -> Option<Uri> {
 }
 
 /// Stores the node's public URL in the request's extensions, for building links. Does nothing if the request already uses that URL.
-pub(super) fn note(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) {
+pub(super) fn attach_url(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) {
     let node = exchange.node();
     let setting = node.requests.public_url.as_ref();
     let proxies = &node.requests.trust_proxy;
     // A member stores the answer, and changes its links for each client.
-    if !may_differ(node, &parts.headers) || parts.headers.contains_key(FROM_MEMBER) {
+    if !may_have_public_url(node, &parts.headers) || parts.headers.contains_key(FROM_MEMBER) {
         return;
     }
     let host = host_of(&parts.uri, &parts.headers);
@@ -58,22 +58,23 @@ pub(super) fn note(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) {
         path: parts.uri.path(),
         headers: &parts.headers,
         route: route.as_ref().map(|route| &route.settings),
-        is_trusted: exchange.client.connected().is_some_and(is_trusted),
+        is_trusted: exchange.client.connection_ip().is_some_and(is_trusted),
         had_prefix,
     };
     let Some(url) = request.public_url(setting) else { return };
     parts.extensions.insert(Arc::new(url));
 }
 
-fn may_differ(node: &NodeState, headers: &HeaderMap) -> bool {
+fn may_have_public_url(node: &NodeState, headers: &HeaderMap) -> bool {
     node.requests.public_url.is_some()
         || !node.requests.trust_proxy.is_empty() && headers.contains_key(X_FORWARDED_PREFIX)
 }
 
 /// Whether links in the response might ignore the node's public URL. True if such a URL may apply, and the request claims to come from a
 /// cluster member or from `straightway warm`.
-pub(super) fn may_be_skipped(node: &NodeState, headers: &HeaderMap) -> bool {
-    may_differ(node, headers) && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))
+pub(super) fn may_skip_public_url(node: &NodeState, headers: &HeaderMap) -> bool {
+    may_have_public_url(node, headers)
+        && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))
 }
 
 /// Adds the headers that identify cluster members and `straightway warm` to `Vary`. Responses to those senders can contain different links,
@@ -82,7 +83,7 @@ pub(super) fn vary_by_sender(fields: &mut HeaderMap) {
     fields.append(VARY, HeaderValue::from_static("straightway-member, straightway-warm"));
 }
 
-/// Returns the public URL that [`note`] stored in the request, if any.
-pub(super) fn noted(parts: &Parts) -> Option<&PublicUrl> {
+/// Returns the public URL that [`attach_url`] stored in the request, if any.
+pub(super) fn attached_url(parts: &Parts) -> Option<&PublicUrl> {
     parts.extensions.get::<Arc<PublicUrl>>().map(Arc::as_ref)
 }

@@ -23,11 +23,11 @@ use crate::objects::ObjectCount;
 use crate::state::NodeState;
 
 /// Maximum time by which a cluster-wide purge is delayed so that the affected responses can be counted first.
-const MAX_DELAY: Duration = Duration::from_millis(500);
+const MAX_COUNT_DELAY: Duration = Duration::from_millis(500);
 /// The request headers that select a soft purge, following the conventions of Fastly and Varnish.
-const SOFT: [&str; 2] = ["fastly-soft-purge", "soft-purge"];
+const SOFT_PURGE_HEADERS: [&str; 2] = ["fastly-soft-purge", "soft-purge"];
 /// The note in every soft purge response, which tells the user that uploaded objects are not affected.
-pub(crate) const OWN_OBJECTS_STAY: &str =
+pub(crate) const SOFT_PURGE_NOTE: &str =
     "the node's own objects have no origin, and are left as they are";
 
 /// Handles PURGE. Responds with 200 even if the key has no object.
@@ -52,13 +52,13 @@ pub(super) async fn answer_key(
     let document = if is_soft(headers)? {
         purge_softly(node, what).await?
     } else {
-        purge(node, what, requester(node, headers, exchange.peer())).await?
+        purge(node, what, requester(node, headers, exchange.client_ip())).await?
     };
-    Ok(response_with(&document))
+    Ok(json_response(&document))
 }
 
 /// Builds a 200 response with the purge result `document` as its JSON body.
-pub(super) fn response_with(document: &serde_json::Value) -> Response<Body> {
+pub(super) fn json_response(document: &serde_json::Value) -> Response<Body> {
     let mut response = Response::new(Body::from(Bytes::from(document.to_string())));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
@@ -66,7 +66,7 @@ pub(super) fn response_with(document: &serde_json::Value) -> Response<Body> {
 
 /// Returns the kept artifacts that [`purge`] would remove, without changing anything.
 pub(crate) async fn preview(node: &NodeState, what: Purge) -> Result<KeptNames, Problem> {
-    let meant = meant_by(&what);
+    let meant = normalize_purge(&what);
     let kept = node.artifacts.preview_purge(what).await?;
     match meant {
         Some(meant) if kept.is_empty() => Ok(node.artifacts.preview_purge(meant).await?),
@@ -82,15 +82,15 @@ pub(crate) fn preview_document(kept: &KeptNames) -> serde_json::Value {
 }
 
 /// Purges `what` on this node, or on all cluster members, and returns the JSON result for the client. If a key or prefix matches nothing,
-/// its normalized form ([`key::resolved`]) is purged too.
+/// its normalized form ([`key::normalize`]) is purged too.
 pub(crate) async fn purge(
     node: &Arc<NodeState>,
     what: Purge,
     requester: Requester,
 ) -> Result<serde_json::Value, Problem> {
-    if node.cluster().is_none() || node.proxied().is_none() {
-        let (count, kept) = purge_as_meant(node, what, &requester).await?;
-        return Ok(document(&count, &kept));
+    if node.cluster().is_none() || node.proxy().is_none() {
+        let (count, kept) = purge_exact_or_normalized(node, what, &requester).await?;
+        return Ok(result_document(&count, &kept));
     }
     // The members do not count the responses that they remove, and could not tell copies apart. So the count comes first, and the purge
     // is a task, which neither a long count nor a client that leaves can hold back.
@@ -98,8 +98,8 @@ pub(crate) async fn purge(
     let for_task = node.clone();
     let covered = what.clone();
     let purging = tokio::spawn(async move {
-        let cuts_count = timeout(MAX_DELAY, counted).await.is_err();
-        let (count, kept) = purge_as_meant(&for_task, what, &requester).await?;
+        let cuts_count = timeout(MAX_COUNT_DELAY, counted).await.is_err();
+        let (count, kept) = purge_exact_or_normalized(&for_task, what, &requester).await?;
         Ok::<_, Problem>((
             ObjectCount { is_partial: count.is_partial || cuts_count, ..count },
             kept,
@@ -111,15 +111,15 @@ pub(crate) async fn purge(
         purging.await.map_err(|_| Problem::busy("the purge broke off; repeat it"))??;
     count.found += uploads.found;
     count.is_partial |= uploads.is_partial;
-    Ok(document(&count, &kept))
+    Ok(result_document(&count, &kept))
 }
 
-async fn purge_as_meant(
+async fn purge_exact_or_normalized(
     node: &NodeState,
     what: Purge,
     requester: &Requester,
 ) -> Result<(ObjectCount, KeptNames), Problem> {
-    let meant = meant_by(&what);
+    let meant = normalize_purge(&what);
     let (mut purged, mut kept) = node.artifacts.purge(what, requester).await?;
     if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
         let (resolved, also_kept) = node.artifacts.purge_exactly(meant, requester).await?;
@@ -136,10 +136,10 @@ async fn purge_as_meant(
     ))
 }
 
-fn meant_by(what: &Purge) -> Option<Purge> {
+fn normalize_purge(what: &Purge) -> Option<Purge> {
     match what {
-        Purge::Key(key) => key::resolved(key).map(Purge::Key),
-        Purge::Prefix(prefix) => key::resolved_prefix(prefix).map(Purge::Prefix),
+        Purge::Key(key) => key::normalize(key).map(Purge::Key),
+        Purge::Prefix(prefix) => key::normalize_prefix(prefix).map(Purge::Prefix),
         _ => None,
     }
 }
@@ -157,20 +157,20 @@ pub(crate) async fn purge_softly(
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
     node.artifacts.purge_softly(what.clone()).await?;
-    let count = match node.proxied() {
+    let count = match node.proxy() {
         Some(_) => node.objects.count_responses(&what).await,
         None => ObjectCount::default(),
     };
-    let mut document = document(&count, &KeptNames::default());
+    let mut document = result_document(&count, &KeptNames::default());
     document["soft"] = true.into();
-    document["has_own_objects"] = node.objects.may_have_own().await.into();
-    document["note"] = OWN_OBJECTS_STAY.into();
+    document["has_own_objects"] = node.objects.may_have_uploads().await.into();
+    document["note"] = SOFT_PURGE_NOTE.into();
     Ok(document)
 }
 
 /// Whether a request asks for a soft purge. An unknown value is refused, so that a typing error removes nothing.
 fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
-    let mut values = SOFT.into_iter().flat_map(|name| headers.get_all(name));
+    let mut values = SOFT_PURGE_HEADERS.into_iter().flat_map(|name| headers.get_all(name));
     values.try_fold(false, |is_soft, value| match value.as_bytes() {
         b"1" | b"true" => Ok(true),
         b"0" | b"false" => Ok(is_soft),
@@ -178,7 +178,7 @@ fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
     })
 }
 
-fn document(count: &ObjectCount, kept: &KeptNames) -> serde_json::Value {
+fn result_document(count: &ObjectCount, kept: &KeptNames) -> serde_json::Value {
     let mut document = json!(kept);
     document["purged"] = count.found.into();
     if count.is_partial {

@@ -27,10 +27,10 @@ pub(crate) async fn answer(
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let mut upload = Upload { ended: body.is_end_stream(), body };
-    let is_nx = protocols::only_new(exchange.node(), &mut parts);
+    let is_nx = protocols::forbid_overwrite(exchange.node(), &mut parts);
     let mut result = store(exchange, &parts, &mut upload).await;
     if is_nx {
-        result = protocols::answer_nx(result);
+        result = protocols::map_nx_result(result);
     }
     if upload.ended {
         return result;
@@ -58,18 +58,18 @@ async fn store(
     authorize(exchange.node(), headers, GuardedAction::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let len = upload.body.size_hint().exact();
-    let described = UploadDescription::by(headers, &exchange.node().requests)?;
+    let described = UploadDescription::from_headers(headers, &exchange.node().requests)?;
     let UploadDescription { content_type, ttl, tags, fields, announced } = described;
     let options = ObjectOptions { len, content_type, ttl, tags, fields };
     let mut storing =
-        exchange.node().objects.store(&key, options, WriteCondition::of(headers)).await?;
-    let digest = take_in(exchange, upload, &mut storing, &announced).await?;
+        exchange.node().objects.store(&key, options, WriteCondition::from_headers(headers)).await?;
+    let digest = receive_body(exchange, upload, &mut storing, &announced).await?;
     let replaced = storing.finish(digest).await?;
-    Ok(created(replaced, &digest))
+    Ok(stored_response(replaced, &digest))
 }
 
 /// Streams the request body into `storing` and returns its SHA-256. Fails if the body does not match the `announced` digests.
-async fn take_in(
+async fn receive_body(
     exchange: &Arc<Exchange>,
     upload: &mut Upload,
     storing: &mut ObjectUpload<'_>,
@@ -102,7 +102,7 @@ async fn take_in(
     }
 }
 
-fn created(replaced: bool, digest: &[u8; 32]) -> Response<Body> {
+fn stored_response(replaced: bool, digest: &[u8; 32]) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = if replaced { StatusCode::NO_CONTENT } else { StatusCode::CREATED };
     if let Ok(tag) = HeaderValue::try_from(etag::of_digest(digest)) {

@@ -39,7 +39,7 @@ pub(crate) struct Http2Body {
     stream: RecvStream,
     /// The number of unread bytes according to `Content-Length`, or `None` without that header.
     remaining: Option<u64>,
-    /// The first chunk, if [`RequestBody::look_ahead`] has read it early to find out whether the body is empty.
+    /// The first chunk, if [`RequestBody::peek`] has read it early to find out whether the body is empty.
     ahead: Option<Bytes>,
     /// Notified at the first attempt to read, so that `100 Continue` is sent.
     wanted: Option<oneshot::Sender<()>>,
@@ -58,9 +58,9 @@ pub(crate) enum BrokeOff {
 
 impl RequestBody {
     /// Wraps the body of a new HTTP/1 request, and records in `exchange` whether there is a body to read.
-    pub(crate) fn of_connection(incoming: Incoming, exchange: &Arc<Exchange>) -> Self {
+    pub(crate) fn from_http1(incoming: Incoming, exchange: &Arc<Exchange>) -> Self {
         if incoming.is_end_stream() {
-            exchange.parking.no_body();
+            exchange.parking.on_bodyless_request();
             return Self::Empty;
         }
         let number = exchange.parking.body_began();
@@ -69,7 +69,7 @@ impl RequestBody {
 
     /// Wraps the body of an HTTP/2 request. For `Expect: 100-continue`, also returns a receiver that fires when a handler first reads the
     /// body.
-    pub(crate) fn of_stream(
+    pub(crate) fn from_http2(
         stream: RecvStream,
         headers: &HeaderMap,
     ) -> (Self, Option<oneshot::Receiver<()>>) {
@@ -89,7 +89,7 @@ impl RequestBody {
     }
 
     /// Waits for the first byte or the end of an HTTP/2 body, so that [`Body::is_end_stream`] says whether there is any content.
-    pub(super) async fn look_ahead(&mut self) -> Result<(), BrokeOff> {
+    pub(super) async fn peek(&mut self) -> Result<(), BrokeOff> {
         let Self::Http2(body) = self else { return Ok(()) };
         while let Some(frame) = std::future::poll_fn(|cx| body.poll_frame(cx)).await {
             body.ahead = frame?.into_data().ok().filter(|bytes| !bytes.is_empty());

@@ -48,8 +48,8 @@ pub(crate) fn handle(
         let record = exchange.begin_record(&parts);
         let method = parts.method.clone();
         let is_http10 = parts.version == http::Version::HTTP_10;
-        let page = CorsContext::of(exchange.node(), &parts);
-        let may_skip_address = public::may_be_skipped(exchange.node(), &parts.headers);
+        let page = CorsContext::for_request(exchange.node(), &parts);
+        let may_skip_address = public::may_skip_public_url(exchange.node(), &parts.headers);
         let mut responding = pin!(respond(exchange, &mut parts, &mut body));
         let result = poll_fn(|cx| {
             let _entered = span.as_ref().map(Span::enter);
@@ -86,18 +86,18 @@ async fn respond(
         return Ok(s3::respond(exchange, parts).await);
     }
     let had_prefix = public::strip_prefix(exchange.node(), parts);
-    let refused = admission::examine(exchange, parts);
-    public::note(exchange, parts, had_prefix);
-    let refused = match (refused, exchange.node().proxied()) {
+    let refused = admission::check_request(exchange, parts);
+    public::attach_url(exchange, parts, had_prefix);
+    let refused = match (refused, exchange.node().proxy()) {
         (Some(problem), _) => Some(problem),
-        (None, None) => refuse(exchange, parts),
+        (None, None) => check_host(exchange, parts),
         (None, Some(origins)) => {
             if body.is_end_stream()
                 && let Some(response) = proxied::plain::answer(exchange, origins, parts).await
             {
                 return Ok(response);
             }
-            if parts.headers.contains_key(command::COMMAND) {
+            if parts.headers.contains_key(command::COMMAND_HEADER) {
                 if !body.is_end_stream() {
                     exchange.linger();
                 }
@@ -105,11 +105,11 @@ async fn respond(
                     return Ok(response);
                 }
             }
-            match proxied::route(exchange.node(), origins, parts) {
+            match proxied::find_route(exchange.node(), origins, parts) {
                 Ok(Some(route)) => {
                     admission::identify_member(exchange, parts);
                     if body.may_be_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
-                        Box::pin(look_ahead(exchange, body)).await?;
+                        Box::pin(peek_body(exchange, body)).await?;
                     }
                     let preset = route.preset();
                     // Boxed, so that connections to the node's own objects do not carry the state of a request to an origin.
@@ -117,9 +117,9 @@ async fn respond(
                         || proxied::answer(exchange, origins, route, take_head(parts), take(body));
                     return boxed::in_place(answer)
                         .await
-                        .map_err(|problem| readable(problem, preset));
+                        .map_err(|problem| add_hub_error_header(problem, preset));
                 }
-                Ok(None) => refuse(exchange, parts),
+                Ok(None) => check_host(exchange, parts),
                 Err(problem) => Some(problem),
             }
         }
@@ -137,19 +137,19 @@ async fn respond(
         (Some(problem), _) => {
             let preset =
                 admission::route_of(exchange.node(), parts).and_then(|route| route.preset());
-            protocols::refusal(exchange.node(), parts, readable(problem, preset))
+            protocols::map_auth_error(exchange.node(), parts, add_hub_error_header(problem, preset))
         }
         (None, &Method::GET | &Method::HEAD) => {
             let answer = get::answer(exchange, parts).await;
             get::count_url(exchange, &parts.uri, &answer);
-            answer.map_err(|problem| welcome::with_hub_setting(exchange, parts, problem))
+            answer.map_err(|problem| welcome::with_hub_hint(exchange, parts, problem))
         }
-        _ => change(exchange, take_head(parts), take(body)).await,
+        _ => handle_other_methods(exchange, take_head(parts), take(body)).await,
     }
 }
 
 /// Adds an `X-Error-Message` header to `problem` if the route mirrors a model hub, whose clients display that header.
-fn readable(problem: Problem, preset: Option<&dyn Preset>) -> Problem {
+fn add_hub_error_header(problem: Problem, preset: Option<&dyn Preset>) -> Problem {
     if preset.is_some_and(Preset::is_hub) { problem.with_message_field() } else { problem }
 }
 
@@ -159,9 +159,9 @@ fn take_head(parts: &mut Parts) -> Parts {
 
 /// Waits for the first byte or the end of the request body, subject to the upload timeout. Needed because only requests with an empty body
 /// can be served from the cache.
-async fn look_ahead(exchange: &Exchange, body: &mut RequestBody) -> Result<(), Problem> {
+async fn peek_body(exchange: &Exchange, body: &mut RequestBody) -> Result<(), Problem> {
     exchange.enter(Phase::Receiving);
-    let result = body.look_ahead().await;
+    let result = body.peek().await;
     exchange.enter(Phase::Handling);
     result
         .map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "the request broke off; send it again"))
@@ -181,7 +181,7 @@ fn finish(
     date::stamp(response.headers_mut());
     exchange.counters().count_request(method, response.status());
     if let Some(record) = record {
-        exchange.keep_record(record, response.status());
+        exchange.store_record(record, response.status());
     }
     // Bodies of several pieces report their end themselves.
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {
@@ -190,8 +190,8 @@ fn finish(
 }
 
 /// Returns an error if the request's host is missing, repeated or not served by this node.
-fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
-    if !host::names_one(parts) {
+fn check_host(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
+    if !host::has_single_host(parts) {
         return Some(Problem::new(StatusCode::BAD_REQUEST, "send one Host header"));
     }
     let is_served = host::is_served(&parts.uri, &exchange.node().requests.hosts);
@@ -200,7 +200,7 @@ fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
 
 /// Handles all methods other than `GET` and `HEAD`. The future is boxed, so that its size does not add to the memory of read-only
 /// connections.
-fn change<'a>(
+fn handle_other_methods<'a>(
     exchange: &'a Arc<Exchange>,
     parts: Parts,
     body: RequestBody,
@@ -209,8 +209,8 @@ fn change<'a>(
         match parts.method {
             Method::PUT => put::answer(exchange, parts, body).await,
             Method::DELETE => delete::answer(exchange, parts).await,
-            Method::OPTIONS if parts.headers.contains_key(command::COMMAND) => {
-                Ok(command::known(command::TO_CACHE))
+            Method::OPTIONS if parts.headers.contains_key(command::COMMAND_HEADER) => {
+                Ok(command::options_response(command::TO_CACHE))
             }
             // Not defined by an RFC, but other caches use the same name.
             ref method if method.as_str() == "PURGE" => purge::answer(exchange, parts).await,

@@ -24,7 +24,7 @@ const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 
 /// Whether the request is a WebSocket upgrade. Other upgrades are not tunnelled, because an `h2c` tunnel would let requests bypass the
 /// node's routing and access rules.
-pub(super) fn is_asked_for(parts: &Parts) -> bool {
+pub(super) fn is_websocket_upgrade(parts: &Parts) -> bool {
     let names = |field, wanted: &HeaderValue| {
         let lines = parts.headers.get_all(field).iter();
         lines
@@ -40,7 +40,7 @@ pub(super) fn is_asked_for(parts: &Parts) -> bool {
 }
 
 /// Adds the hop-by-hop headers of a WebSocket handshake: `Connection` and `Upgrade`.
-pub(super) fn add_fields(headers: &mut HeaderMap) {
+pub(super) fn add_upgrade_headers(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, WEBSOCKET);
 }
@@ -48,7 +48,7 @@ pub(super) fn add_fields(headers: &mut HeaderMap) {
 /// If the origin responded with 101, turns the connection into a tunnel once `response` has been sent.
 pub(super) fn open(exchange: &Arc<Exchange>, response: &mut Response<Body>) {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        add_fields(response.headers_mut());
+        add_upgrade_headers(response.headers_mut());
         exchange.tunnel_to(hyper::upgrade::on(response));
     }
 }
@@ -65,8 +65,8 @@ pub(crate) async fn run(
         copy_bidirectional(&mut TokioIo::new(client), &mut origin).await
     });
     let cut = poll_fn(|cx| {
-        if exchange.cut().is_some() || exchange.node().is_draining() {
-            return Poll::Ready(exchange.cut());
+        if exchange.cut_reason().is_some() || exchange.node().is_draining() {
+            return Poll::Ready(exchange.cut_reason());
         }
         copying.as_mut().poll(cx).map(|result| {
             if let Err(error) = result {

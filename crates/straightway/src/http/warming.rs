@@ -27,7 +27,7 @@ pub(super) async fn answer(
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
     let node = exchange.node();
-    if let Some(kind) = kind_asked_for(&parts.headers) {
+    if let Some(kind) = requested_kind(&parts.headers) {
         let routes = proxy.routes.load();
         let host = proxied::host_of(&parts.uri, &parts.headers);
         let path = mirror_path(proxy, host, kind);
@@ -37,13 +37,13 @@ pub(super) async fn answer(
         {
             authorize(node, &parts.headers, GuardedAction::Read(path))?;
         }
-        return Ok(Some(with_path(path).map(|()| Body::Empty)));
+        return Ok(Some(mirror_path_response(path).map(|()| Body::Empty)));
     }
-    let next = page_asked_for(&parts.headers);
+    let next = requested_page(&parts.headers);
     if next.is_none() && parts.headers.get(QUESTION.0).is_none_or(|question| question != CHECK) {
         return Ok(None);
     }
-    let Some(route) = proxied::route(node, proxy, parts)? else { return Ok(None) };
+    let Some(route) = proxied::find_route(node, proxy, parts)? else { return Ok(None) };
     if next.is_some() {
         if route.settings.bucket.is_none() {
             return Ok(None);
@@ -54,10 +54,10 @@ pub(super) async fn answer(
     let mut get = parts.clone();
     get.method = Method::GET;
     get.headers.remove(QUESTION.0);
-    let request = proxied::request(exchange, route, get);
+    let request = proxied::build_request(exchange, route, get);
     let report = match next {
-        Some(next) => list(proxy, &request, &next).await?,
-        None => check(node, proxy, &request).await,
+        Some(next) => list_bucket(proxy, &request, &next).await?,
+        None => check_cached(node, proxy, &request).await,
     };
     let mut response = Response::new(Body::from(report));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -65,31 +65,35 @@ pub(super) async fn answer(
 }
 
 /// Checks whether the response to `request` is cached, and returns the [`CheckReport`](straightway_proxy::explain::CheckReport) as JSON.
-pub(crate) async fn check(node: &NodeState, proxy: &Proxy, request: &Arc<ProxyRequest>) -> Bytes {
+pub(crate) async fn check_cached(
+    node: &NodeState,
+    proxy: &Proxy,
+    request: &Arc<ProxyRequest>,
+) -> Bytes {
     let mut report = proxy.check(request).await;
     report.members = node.cluster().map_or(0, |cluster| cluster.catalogue().members().len() as u64);
     serde_json::to_vec(&report).unwrap_or_default().into()
 }
 
 /// Lists one [`BucketPage`](straightway_proxy::BucketPage) as JSON. `next` is the continuation token, which is empty for the first page.
-pub(crate) async fn list(
+pub(crate) async fn list_bucket(
     proxy: &Proxy,
     request: &ProxyRequest,
     next: &str,
 ) -> Result<Bytes, Problem> {
     let page = proxy.list_bucket(request, Some(next).filter(|next| !next.is_empty())).await;
-    let page = page.map_err(|error| proxied::problem(&error))?;
+    let page = page.map_err(|error| proxied::problem_from_error(&error))?;
     Ok(serde_json::to_vec(&page).unwrap_or_default().into())
 }
 
 /// Returns the continuation token if the request asks for a bucket listing. The token is empty for the first page.
-pub(crate) fn page_asked_for(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn requested_page(headers: &HeaderMap) -> Option<String> {
     let next = headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(LIST_FROM)?;
     Some(percent_decode_str(next).decode_utf8_lossy().into_owned())
 }
 
 /// If the request asks for a mirror's path, returns the type of mirror that it is looking for.
-pub(crate) fn kind_asked_for(headers: &HeaderMap) -> Option<&'static dyn Preset> {
+pub(crate) fn requested_kind(headers: &HeaderMap) -> Option<&'static dyn Preset> {
     named(headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(WHERE_IS)?)
 }
 
@@ -114,7 +118,7 @@ pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Optio
 }
 
 /// Builds a 204 response that reports a mirror's `path` in a header. The header is omitted if `path` is `None`.
-pub(crate) fn with_path(path: Option<String>) -> Response<()> {
+pub(crate) fn mirror_path_response(path: Option<String>) -> Response<()> {
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::NO_CONTENT;
     if let Some(Ok(path)) = path.map(HeaderValue::try_from) {

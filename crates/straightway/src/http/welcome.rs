@@ -11,7 +11,7 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{admission, proxied, public};
-use crate::mirror_list::{ListedMirror, origins, reachable};
+use crate::mirror_list::{ListedMirror, format_origins, reachable_routes};
 
 /// Builds the welcome page for `GET /`, which lists the mirrors that this client may read. `refused` is the error that the request would
 /// otherwise get, if any. Returns `None` if the page does not apply or would be empty.
@@ -23,27 +23,27 @@ pub(super) fn answer(
 ) -> Option<Response<Body>> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);
-    let routes = node.proxied()?.routes.load();
+    let routes = node.proxy()?.routes.load();
     let is_about_rights = |problem: &Problem| {
         matches!(problem.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
     };
     let is_wanted = matches!(parts.method, Method::GET | Method::HEAD)
         && parts.uri.query().is_none()
         && refused.is_none_or(is_about_rights)
-        && !node.manner("").web
+        && !node.protocols_for("").web
         && routes.iter().all(|route| route.settings.mirror.is_some());
     if !is_wanted {
         return None;
     }
     let named = PublicUrl::of_host(exchange.is_https(), host)?;
-    let url = public::noted(parts).unwrap_or(&named);
+    let url = public::attached_url(parts).unwrap_or(&named);
     let mut text = String::new();
     let mut anonymous = parts.clone();
     anonymous.headers.remove(AUTHORIZATION);
-    for route in reachable(routes.iter().map(|route| &route.settings)) {
-        let mut mirror = ListedMirror::of(route, &node.tokens, url)?;
+    for route in reachable_routes(routes.iter().map(|route| &route.settings)) {
+        let mut mirror = ListedMirror::from_route(route, &node.tokens, url)?;
         if may_read(exchange, parts, &mirror) == Some(true) {
-            mirror.origin = origins(route, !node.tokens.exist());
+            mirror.origin = format_origins(route, !node.tokens.has_any());
             // A client in `allow_clients` needs no token.
             if may_read(exchange, &anonymous, &mirror) == Some(true) {
                 mirror.login = None;
@@ -66,15 +66,15 @@ pub(super) fn answer(
 
 /// Adds a configuration hint to a 404 error if the request looks like a Hugging Face request without the mirror's path prefix.
 #[cold]
-pub(super) fn with_hub_setting(exchange: &Exchange, parts: &Parts, problem: Problem) -> Problem {
+pub(super) fn with_hub_hint(exchange: &Exchange, parts: &Parts, problem: Problem) -> Problem {
     let marks = ["/resolve/", "/api/models", "/api/datasets", "/api/spaces", "/api/whoami-v2"];
     if problem.status() == StatusCode::NOT_FOUND
-        && exchange.node().proxied().is_some()
+        && exchange.node().proxy().is_some()
         && marks.into_iter().any(|mark| parts.uri.path().contains(mark))
         && let Some(mirror) = readable_hub(exchange, parts)
     {
         let advice = format!("no mirror has this path; for hf, set {}", mirror.setting);
-        return problem.besides(&advice).with_message_field();
+        return problem.append_detail(&advice).with_message_field();
     }
     problem
 }
@@ -82,12 +82,12 @@ pub(super) fn with_hub_setting(exchange: &Exchange, parts: &Parts, problem: Prob
 /// Returns the first model hub mirror that this client may read.
 fn readable_hub(exchange: &Exchange, parts: &Parts) -> Option<ListedMirror> {
     let node = exchange.node();
-    let routes = node.proxied()?.routes.load();
+    let routes = node.proxy()?.routes.load();
     let host = proxied::host_of(&parts.uri, &parts.headers);
     let named = PublicUrl::of_host(exchange.is_https(), host)?;
-    let url = public::noted(parts).unwrap_or(&named);
+    let url = public::attached_url(parts).unwrap_or(&named);
     let hubs = routes.iter().filter(|route| route.preset().is_some_and(Preset::is_hub));
-    hubs.filter_map(|route| ListedMirror::of(&route.settings, &node.tokens, url))
+    hubs.filter_map(|route| ListedMirror::from_route(&route.settings, &node.tokens, url))
         .find(|mirror| may_read(exchange, parts, mirror) == Some(true))
 }
 

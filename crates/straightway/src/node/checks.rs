@@ -14,7 +14,7 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
     file.check_token_files();
     let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
     let Settings { listeners, storage, peers, live, .. } = Settings::new(node, more);
-    if let Some(message) = live.routing.missing_url() {
+    if let Some(message) = live.routing.missing_url_error() {
         file.add_finding("mirror", message, false);
     }
     if let Err(error) = peers.list() {

@@ -20,7 +20,7 @@ pub(super) struct FirstShare(PathBuf);
 impl FirstShare {
     /// Creates the marker file and returns `Some` if this member still has to copy its initial replicas of kept files. Call this before the
     /// member learns what the cluster keeps, because a new member is recognized by a cache that keeps nothing.
-    pub(super) fn due(settings: &Settings, storage: &Storage) -> Option<Self> {
+    pub(super) fn begin_if_needed(settings: &Settings, storage: &Storage) -> Option<Self> {
         let folder = &settings.storage.data_dir;
         let marker = folder.join(MARKER);
         if settings.peers.names.is_empty() || !storage.keep_names().is_empty() && !marker.exists() {

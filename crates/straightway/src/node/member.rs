@@ -18,7 +18,7 @@ use crate::boxed;
 use crate::config::groups::Settings;
 use crate::config::settings::ClusterSettings;
 use crate::objects::cluster::{
-    CacheStore, ClusterObserver, check_new, founder_priority, import, is_import_due,
+    CacheStore, ClusterObserver, check_new_cluster, founder_priority, import, is_import_due,
     report_lost_disks, sweep,
 };
 use crate::storage::Storage;
@@ -37,15 +37,15 @@ pub struct Membership {
 
 /// How long startup waits for the cluster to become ready. After this timeout the node starts anyway, and responds with 503 to requests
 /// that need a majority.
-const FIRST_WORD: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long startup waits for a first heartbeat from every other member, once the cluster is ready. The wait is limited because a member
 /// may be down.
-const FIRST_HEARTBEATS: Duration = Duration::from_secs(2);
-const HEARTBEAT_CHECK: Duration = Duration::from_millis(10);
+const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
+const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the join ticket that the first node prints at startup is valid.
 const TICKET_LIFETIME: Duration = Duration::from_hours(1);
 /// The member ID of the node that founded the cluster.
-const FOUNDER: u64 = 1;
+const FOUNDER_ID: u64 = 1;
 /// The number of worker threads in the runtime for cluster traffic.
 const CLUSTER_THREADS: usize = 2;
 
@@ -135,7 +135,7 @@ async fn follow_purges(
     [marker, folder].into_iter().try_for_each(|path| std::fs::File::open(path)?.sync_all())
 }
 
-fn data_folder(source: io::Error) -> NodeError {
+fn data_folder_error(source: io::Error) -> NodeError {
     NodeError::System { what: "a file in the data folder", source }
 }
 
@@ -147,7 +147,7 @@ pub(super) async fn join(
     observer: &Arc<ClusterObserver>,
 ) -> Result<(ClusterRuntime, (Cluster, Membership)), NodeError> {
     let may_found = match config.start {
-        Start::First => check_new(storage, &settings.storage.path, &config.data_dir).await,
+        Start::First => check_new_cluster(storage, &settings.storage.path, &config.data_dir).await,
         Start::Join(_) => Ok(()),
     };
     // With peers, it is not known yet whether a cluster will be founded.
@@ -159,10 +159,10 @@ pub(super) async fn join(
     };
     let has_routes = settings.live.routing.has_origins();
     let runtime = cluster_runtime()?;
-    observer.open(storage);
+    observer.attach_storage(storage);
     let marker = config.data_dir.join(ROUTES_MARKER);
-    follow_purges(&marker, has_routes, storage, observer).await.map_err(data_folder)?;
-    let starting = member(config, peers, storage.clone(), observer.clone());
+    follow_purges(&marker, has_routes, storage, observer).await.map_err(data_folder_error)?;
+    let starting = start_member(config, peers, storage.clone(), observer.clone());
     let started = runtime.handle().spawn(starting.boxed()).await;
     let member = started.map_err(|_| NodeError::Expelled {
         reason: "could not start its part of the cluster".to_owned(),
@@ -171,7 +171,7 @@ pub(super) async fn join(
 }
 
 /// Starts this node as a cluster member, handles the objects cached before it joined, and spawns the member's background tasks.
-async fn member(
+async fn start_member(
     config: ClusterConfig,
     peers: Option<(PeerList, Result<u64, ClusterError>)>,
     storage: Storage,
@@ -193,11 +193,11 @@ async fn member(
         }
     };
     let (cluster, discovery) = started.map_err(NodeError::Cluster)?;
-    observer.joined(cluster.clone());
-    let ready = cluster.ready(FIRST_WORD).await;
+    observer.set_cluster(cluster.clone());
+    let ready = cluster.ready(READY_TIMEOUT).await;
     tokio::select! {
-        imported = import(&cluster, &held, &data_dir, cluster.id() == FOUNDER) => imported
-            .map_err(data_folder)?,
+        imported = import(&cluster, &held, &data_dir, cluster.id() == FOUNDER_ID) => imported
+            .map_err(data_folder_error)?,
         reason = cluster.failed() => return Err(NodeError::Expelled { reason }),
     }
     observer.is_new.store(false, Ordering::Release);
@@ -208,7 +208,7 @@ async fn member(
         discovery.admit_peers().await;
     }
     if ready {
-        drop(tokio::time::timeout(FIRST_HEARTBEATS, hear_all(&cluster)).await);
+        drop(tokio::time::timeout(FIRST_HEARTBEAT_TIMEOUT, wait_for_all_members(&cluster)).await);
     }
     let mut ticket = None;
     if ready && prints_ticket {
@@ -221,9 +221,9 @@ async fn member(
 
 /// Waits until every member is known to be reachable. This matters because missing kept files are requested only from reachable members,
 /// and the cluster can be ready before the first heartbeats arrive.
-async fn hear_all(cluster: &Cluster) {
+async fn wait_for_all_members(cluster: &Cluster) {
     while !cluster.catalogue().members().iter().all(|member| cluster.answers(member.id)) {
-        tokio::time::sleep(HEARTBEAT_CHECK).await;
+        tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn host_name() -> String {
 
 /// Returns the URL that the startup output tells clients to use for `listener`.
 pub(super) fn public_url(node: &NodeState, listener: Option<&SocketAddr>) -> Option<PublicUrl> {
-    public_address::suggested(node, &authority(*listener?, &node.requests.hosts))
+    public_address::suggested_url(node, &authority(*listener?, &node.requests.hosts))
 }
 
 /// Guesses the `host:port` at which clients can reach `listener`. A wildcard address is replaced by the first of `hosts`, or else by the

@@ -5,9 +5,9 @@ use sd_notify::NotifyState;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, interval_at};
 
 /// Time between notifications during a long start or stop.
-const PROGRESS: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the service manager is asked to wait for the next notification, in microseconds.
-const PATIENCE_US: u32 = 60_000_000;
+const TIMEOUT_EXTENSION_US: u32 = 60_000_000;
 
 /// Notifies the service manager that the node is ready.
 pub(super) fn ready() {
@@ -42,14 +42,14 @@ fn send(message: &[NotifyState<'_>]) {
 }
 
 /// Awaits `step`, and meanwhile keeps extending the service manager's timeout, so that a slow startup or shutdown is not killed.
-pub(super) async fn while_running<F: Future>(step: F) -> F::Output {
+pub(super) async fn extend_timeout_during<F: Future>(step: F) -> F::Output {
     let mut step = std::pin::pin!(step);
-    let mut ticks = interval(PROGRESS);
+    let mut ticks = interval(PROGRESS_INTERVAL);
     loop {
         tokio::select! {
             output = &mut step => return output,
             _ = ticks.tick() => {
-                send(&[NotifyState::ExtendTimeoutUsec(PATIENCE_US), NotifyState::Watchdog]);
+                send(&[NotifyState::ExtendTimeoutUsec(TIMEOUT_EXTENSION_US), NotifyState::Watchdog]);
             }
         }
     }
@@ -71,7 +71,7 @@ impl Watchdog {
     }
 
     /// Waits until the next watchdog notification is due.
-    pub(super) async fn due(&mut self) {
+    pub(super) async fn tick(&mut self) {
         match &mut self.0 {
             Some(ticks) => drop(ticks.tick().await),
             None => std::future::pending().await,

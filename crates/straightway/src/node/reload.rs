@@ -23,7 +23,7 @@ use crate::state::reload::{ReloadError, ReloadOutcome, ReloadReport};
 use straightway_proxy::tls_config;
 
 /// The interval at which the certificate files are checked for changes.
-const CERTIFICATE_CHECK: Duration = Duration::from_secs(5);
+const CERT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Performs configuration reloads, one at a time.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Reloader {
 /// Maps each file that the configuration refers to onto the digest of its content.
 type Contents = BTreeMap<NamedFile, [u8; 32]>;
 
-fn contents_of(text: &toml::Table) -> Contents {
+fn digest_named_files(text: &toml::Table) -> Contents {
     let files = NamedFile::all(text).into_iter();
     files.filter_map(|file| file.digest().map(|digest| (file, digest))).collect()
 }
@@ -77,7 +77,7 @@ impl Reader {
     /// TLS certificate and returns `None`.
     fn read(&self, is_member: bool) -> Result<Option<Checked>, Fault> {
         let Some(sources) = &self.sources else {
-            self.certificate.as_ref().map_or(Ok(()), |held| held.renew())?;
+            self.certificate.as_ref().map_or(Ok(()), |held| held.reload())?;
             return Ok(None);
         };
         let loaded = sources.read()?;
@@ -85,8 +85,8 @@ impl Reader {
         for warning in &warnings {
             tracing::warn!("{warning}");
         }
-        let text = loaded.text();
-        let contents = contents_of(&text);
+        let text = loaded.to_table();
+        let contents = digest_named_files(&text);
         let Settings { live, storage: files, .. } = loaded.settings;
         check_exposure(&self.listeners, &live.access)?;
         let paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
@@ -108,7 +108,7 @@ impl Reloader {
         let text = text.unwrap_or_default();
         Self {
             reader,
-            contents: contents_of(&text),
+            contents: digest_named_files(&text),
             text,
             disks: settings.storage.disks.clone(),
             tokens: settings.live.access.tokens.clone(),
@@ -126,18 +126,18 @@ impl Reloader {
                 request = requests.recv() => {
                     let Some(answer) = request else { return };
                     let outcome = self.reload(&node).await;
-                    tell(&outcome);
+                    log_outcome(&outcome);
                     // The client may have gone.
                     let _ = answer.send(outcome);
                 }
-                () = tokio::time::sleep(CERTIFICATE_CHECK) => self.follow_certificate().await,
+                () = tokio::time::sleep(CERT_CHECK_INTERVAL) => self.reload_cert_if_changed().await,
             }
         }
     }
 
-    async fn follow_certificate(&self) {
+    async fn reload_cert_if_changed(&self) {
         let Some(certificate) = self.reader.certificate.clone() else { return };
-        match spawn_blocking(move || certificate.follow()).await {
+        match spawn_blocking(move || certificate.reload_if_changed()).await {
             Ok(Some(Ok(()))) => tracing::info!("new connections get the renewed certificate"),
             Ok(Some(Err(error))) => {
                 let error: &dyn Error = &error;
@@ -173,7 +173,7 @@ impl Reloader {
     /// Whether the new storage settings `files` can be applied without a restart. They must keep every working disk, and the same first
     /// disk, which determines the default data folder.
     fn only_adds_disks(&self, node: &NodeState, files: &groups::StorageSettings) -> bool {
-        let reports = node.storage.reports();
+        let reports = node.storage.disk_reports();
         let is_absent = |disk: &DiskSettings| {
             reports.iter().any(|report| report.path == disk.path && report.fault.is_some())
         };
@@ -187,8 +187,8 @@ impl Reloader {
         checked: Checked,
         tokens: Vec<TokenChange>,
     ) -> ReloadOutcome {
-        let rewritten = self.rewritten(&checked.contents);
-        let mut changed = self.changed(&checked.text);
+        let rewritten = self.changed_files(&checked.contents);
+        let mut changed = self.changed_settings(&checked.text);
         changed.extend(rewritten.iter().map(|file| file.setting.clone()));
         let (pending, applied): (Vec<String>, Vec<String>) =
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
@@ -220,7 +220,7 @@ impl Reloader {
             node.set_routes(routing.routes, &tls);
         }
         node.set_limits(limits);
-        node.set_pages(pages);
+        node.set_cors_origins(pages);
         node.storage.set_zero_copy(zero_copy);
         node.storage.set_memory(memory);
         node.artifacts.set_serve_without_majority(serve_without_majority);
@@ -241,13 +241,13 @@ impl Reloader {
     }
 
     /// Returns the files whose digest in `contents` has changed since they were last applied.
-    fn rewritten(&self, contents: &Contents) -> Vec<NamedFile> {
+    fn changed_files(&self, contents: &Contents) -> Vec<NamedFile> {
         let known = contents.keys().filter(|file| self.contents.contains_key(*file));
         known.filter(|file| self.contents.get(*file) != contents.get(*file)).cloned().collect()
     }
 
     /// Returns the names of the settings whose value in `text` differs from the active value.
-    fn changed(&self, text: &toml::Table) -> BTreeSet<String> {
+    fn changed_settings(&self, text: &toml::Table) -> BTreeSet<String> {
         let names = self.text.keys().chain(text.keys());
         names.filter(|name| self.text.get(*name) != text.get(*name)).cloned().collect()
     }
@@ -255,7 +255,7 @@ impl Reloader {
     /// Whether a change to the setting `name` takes effect only after a restart.
     fn needs_restart(&self, name: &str, node: &NodeState, checked: &Checked) -> bool {
         // The cluster's purges reach responses of origins only if there were routes at the start.
-        let lacks_purges = || node.cluster().is_some() && node.proxied().is_none();
+        let lacks_purges = || node.cluster().is_some() && node.proxy().is_none();
         match name {
             // A listener cannot change between TLS and plain HTTP.
             "tls_cert" | "tls_key" => {
@@ -265,13 +265,13 @@ impl Reloader {
             "origin" | "mirror" => lacks_purges(),
             // Routes without origins only say how the node's own objects are answered.
             "route" | "host_header" => lacks_purges() && checked.live.routing.has_origins(),
-            name => !options::is_live(name),
+            name => !options::is_reloadable(name),
         }
     }
 }
 
 /// Logs the outcome of a reload.
-fn tell(outcome: &ReloadOutcome) {
+fn log_outcome(outcome: &ReloadOutcome) {
     match outcome {
         Ok(ReloadReport { changed, needs_restart, tokens, .. }) => {
             tracing::info!(changed = changed.join(", "), "the settings were read again");

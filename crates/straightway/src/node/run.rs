@@ -39,7 +39,7 @@ pub(crate) async fn run_from(
     inherited: InheritedSockets,
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
-    let sources = Some((sources, loaded.text()));
+    let sources = Some((sources, loaded.to_table()));
     run_until_stopped(loaded.settings, LaunchOptions { sources, inherited }, ready).await
 }
 
@@ -49,11 +49,11 @@ async fn run_until_stopped(
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
     let refused = |source| NodeError::System { what: "a signal handler", source };
-    keep_in_memory();
+    lock_executable_in_memory();
     // Installed before the node reports that it is ready, because signals may follow at once.
     let mut signals = SignalHandlers::install().map_err(refused)?;
     let node = {
-        let starting = notify::while_running(Node::start_from(settings, launch));
+        let starting = notify::extend_timeout_during(Node::start_from(settings, launch));
         let mut starting = std::pin::pin!(starting);
         loop {
             tokio::select! {
@@ -73,7 +73,7 @@ async fn run_until_stopped(
     notify::ready();
     let reason = wait_for_end(&node, &mut signals).await;
     notify::stopping();
-    notify::while_running(node.stop_with(REUSE_GRACE)).await?;
+    notify::extend_timeout_during(node.stop_with(REUSE_GRACE)).await?;
     reason.map_or(Ok(()), |reason| Err(NodeError::Expelled { reason }))
 }
 
@@ -87,7 +87,7 @@ async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<Strin
     };
     let mut expelled = std::pin::pin!(expelled);
     let mut watchdog = notify::Watchdog::new();
-    let mut pulse = node.data.pulse();
+    let mut pulse = node.data.thread_clocks();
     // Beside the rest, because it may wait for files.
     let mut reload = std::pin::pin!(Fuse::terminated());
     loop {
@@ -99,14 +99,14 @@ async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<Strin
                 }
                 SignalAction::Reload => {
                     notify::reloading();
-                    reload.set(node.state().reloads.ask().fuse());
+                    reload.set(node.state().reloads.request_reload().fuse());
                 }
             },
             // The outcome is in the log.
             _ = &mut reload => notify::ready(),
             reason = &mut expelled => return Some(reason),
-            () = watchdog.due() => {
-                let now = node.data.pulse();
+            () = watchdog.tick() => {
+                let now = node.data.thread_clocks();
                 if now.iter().zip(&pulse).all(|(now, before)| now != before) {
                     notify::alive();
                 } else {
@@ -119,7 +119,7 @@ async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<Strin
 }
 
 /// Locks the executable in memory, if the system allows it. Runs on a separate thread, because pages may first have to be read from disk.
-fn keep_in_memory() {
+fn lock_executable_in_memory() {
     let lock = || match straightway_cache::lock_program() {
         Ok(bytes) => tracing::debug!(bytes, "the program is locked in memory"),
         Err(error) => tracing::debug!(%error, "the program is not locked in memory"),

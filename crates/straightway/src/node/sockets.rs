@@ -12,7 +12,7 @@ use crate::server::inherited::InheritedSockets;
 use crate::server::listen;
 
 /// How long startup retries binding an address that is in use.
-const ADDRESS_WAIT: Duration = Duration::from_secs(1);
+const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Listening sockets.
 #[derive(Debug)]
@@ -42,11 +42,11 @@ impl ListeningSockets {
         let plain = all(plain)?;
         let admin = admin.map(adopt).transpose()?;
         if let Some(admin) = &admin {
-            settings.admin = local(admin)?;
+            settings.admin = bound_address(admin)?;
         }
         for (sockets, addresses) in [(&data, &mut settings.data), (&plain, &mut settings.plain)] {
             if !sockets.is_empty() {
-                *addresses = sockets.iter().map(local).collect::<Result<_, _>>()?;
+                *addresses = sockets.iter().map(bound_address).collect::<Result<_, _>>()?;
             }
         }
         Ok(Self { data, plain, admin, s3: None })
@@ -107,21 +107,21 @@ impl EarlyListeners {
     }
 }
 
-/// Binds a listener, retrying for up to [`ADDRESS_WAIT`] if the address is in use. A process that was just killed may still hold the port
-/// while the kernel frees its memory.
+/// Binds a listener, retrying for up to [`BIND_RETRY_TIMEOUT`] if the address is in use. A process that was just killed may still hold the
+/// port while the kernel frees its memory.
 async fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
-    let deadline = Instant::now() + ADDRESS_WAIT;
+    let deadline = Instant::now() + BIND_RETRY_TIMEOUT;
     loop {
         match listen::bind(address) {
             Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
-                tokio::time::sleep(ADDRESS_WAIT / 100).await;
+                tokio::time::sleep(BIND_RETRY_TIMEOUT / 100).await;
             }
             bound => return bound.map_err(|source| NodeError::Listen { address, source }),
         }
     }
 }
 
-pub(super) fn local(listener: &TcpListener) -> Result<SocketAddr, NodeError> {
+pub(super) fn bound_address(listener: &TcpListener) -> Result<SocketAddr, NodeError> {
     listener
         .local_addr()
         .map_err(|source| NodeError::System { what: "a listener's address", source })
@@ -136,7 +136,7 @@ mod tests {
     #[tokio::test]
     async fn an_address_that_is_released_after_the_first_attempt_is_taken() {
         let dying = bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
-        let address = local(&dying).expect("its address");
+        let address = bound_address(&dying).expect("its address");
         let mut next = Box::pin(bind(address));
         assert!((&mut next).now_or_never().is_none());
         drop(dying);

@@ -21,7 +21,7 @@ use super::first_share::FirstShare;
 use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
 use super::names::{host_name, public_url, url};
 use super::reload::Reloader;
-use super::sockets::{EarlyListeners, ListeningSockets, local};
+use super::sockets::{EarlyListeners, ListeningSockets, bound_address};
 use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
 use crate::artifacts::pulls::SavedTables;
@@ -114,7 +114,7 @@ impl Node {
         let sockets = ListeningSockets::adopt(inherited, &mut settings.listeners)?;
         let Settings { listeners, storage: files, events, live, .. } = &settings;
         check_exposure(listeners, &live.access)?;
-        allow_many_sockets();
+        raise_open_file_limit();
         let renewable = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
         let renewable = renewable.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
         let certificate = renewable.as_deref().map(RenewableCertificate::served);
@@ -130,8 +130,8 @@ impl Node {
         let failed = |error: FeedError| NodeError::Feed(Box::new(error));
         let name = events.node_name.clone().unwrap_or_else(host_name);
         let feed = Feed::start(name, events.feed, events.optimizer).map_err(failed)?;
-        let data_addresses = data.iter().map(local).collect::<Result<Vec<_>, _>>()?;
-        let plain_addresses = plain.iter().map(local).collect::<Result<Vec<_>, _>>()?;
+        let data_addresses = data.iter().map(bound_address).collect::<Result<Vec<_>, _>>()?;
+        let plain_addresses = plain.iter().map(bound_address).collect::<Result<Vec<_>, _>>()?;
         let observer = ClusterObserver::new(feed.observer(), certificate.clone());
         let storage = if settings.cluster.is_some() {
             open_storage(&settings, observer.clone()).await?
@@ -166,7 +166,7 @@ impl Node {
         let addresses = NodeAddresses::new(typed, &bound, is_encrypted);
         let reloader = Reloader::new(sources, renewable, bound, &settings);
         let url = url(&data_addresses, is_encrypted);
-        let share = FirstShare::due(&settings, &storage);
+        let share = FirstShare::begin_if_needed(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, ledger, cluster.as_ref()).await?;
         observer.member.use_artifacts(&artifacts);
         let parts = NodeParts {
@@ -188,14 +188,14 @@ impl Node {
         let ready = Ready {
             public_url: public_url(&state, data_addresses.first().or(plain_addresses.first())),
             data: data_addresses,
-            admin: local(&admin_listener)?,
-            monitor: monitor.as_ref().map(local).transpose()?,
-            s3: s3.as_ref().map(local).transpose()?,
+            admin: bound_address(&admin_listener)?,
+            monitor: monitor.as_ref().map(bound_address).transpose()?,
+            s3: s3.as_ref().map(bound_address).transpose()?,
             tls: is_encrypted,
             plain: plain_addresses,
             workers,
             cache: state.storage.info(),
-            disks: state.storage.reports().iter().filter(|disk| disk.fault.is_none()).count(),
+            disks: state.storage.disk_reports().iter().filter(|disk| disk.fault.is_none()).count(),
             memory: state.storage.memory_stats(),
             cluster: membership,
         };
@@ -270,7 +270,7 @@ async fn open_ledger(settings: &Settings, storage: &Storage) -> Result<Arc<SiteL
         .cluster
         .as_ref()
         .map(|_| MemberFolder { path: files.data_dir.clone(), is_cache_given_up: files.format });
-    SiteLedger::open(storage.for_keeps(), folder.as_ref()).await.map_err(ledger_failure)
+    SiteLedger::open(storage.keep_storage(), folder.as_ref()).await.map_err(ledger_failure)
 }
 
 fn network_threads(wanted: usize) -> usize {
@@ -329,7 +329,7 @@ async fn open_artifacts(
 }
 
 /// Raises the soft limit on open files to the hard one, because each connection and subscriber needs a socket.
-fn allow_many_sockets() {
+fn raise_open_file_limit() {
     if let Err(error) = crate::sys::raise_open_files() {
         tracing::debug!(%error, "the limit of open files could not be raised");
     }
@@ -337,5 +337,5 @@ fn allow_many_sockets() {
 
 async fn open_tables(state: &NodeState, data_dir: &Path) -> Option<SavedTables> {
     let is_cache_empty = state.storage.info().recovered_objects == 0;
-    Some(SavedTables::open(state.proxied()?.clone(), data_dir, is_cache_empty).await)
+    Some(SavedTables::open(state.proxy()?.clone(), data_dir, is_cache_empty).await)
 }

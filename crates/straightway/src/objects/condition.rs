@@ -13,13 +13,13 @@ pub(crate) struct WriteCondition<'a>(Option<&'a HeaderMap>);
 
 impl<'a> WriteCondition<'a> {
     /// Extracts the preconditions from a request's headers.
-    pub(crate) fn of(headers: &'a HeaderMap) -> Self {
+    pub(crate) fn from_headers(headers: &'a HeaderMap) -> Self {
         let names = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];
         Self(names.iter().any(|name| headers.contains_key(name)).then_some(headers))
     }
 
     /// Whether the write is unconditional, so that the stored object need not be looked up.
-    pub(super) fn is_any(self) -> bool {
+    pub(super) fn is_unconditional(self) -> bool {
         self.0.is_none()
     }
 
@@ -28,7 +28,7 @@ impl<'a> WriteCondition<'a> {
     ///
     /// # Errors
     /// Returns [`ObjectError::Precondition`] if a precondition fails.
-    pub(super) fn judge(self, stored: Option<&ObjectMeta>) -> Result<(), ObjectError> {
+    pub(super) fn evaluate(self, stored: Option<&ObjectMeta>) -> Result<(), ObjectError> {
         let Some(headers) = self.0 else { return Ok(()) };
         let tag = stored.map(etag::of);
         let current = stored.zip(tag.as_ref()).map(|(meta, tag)| Current {

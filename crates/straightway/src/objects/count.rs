@@ -7,14 +7,14 @@ use straightway_cache::{CacheError, ObjectMeta, Purge};
 use tokio::time::{Instant, timeout_at};
 
 use super::error::ObjectError;
-use super::names::{common_key, is_url};
+use super::names::{cluster_wide_key, is_url};
 use super::page::MissingMember;
 use crate::storage::Storage;
 
 /// The time limit for counting the responses that a purge affects.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit for one batch, so that a scan over many non-matching objects still returns a partial result.
-const BATCH_TIME: Duration = Duration::from_millis(250);
+const MAX_BATCH_TIME: Duration = Duration::from_millis(250);
 /// Maximum number of responses in a batch, chosen so that the JSON fits into one cluster message.
 const BATCH_RESPONSES: usize = 3000;
 
@@ -48,7 +48,7 @@ pub(super) struct CountBatch {
 }
 
 impl CountScope {
-    pub(super) fn by(what: &Purge) -> Self {
+    pub(super) fn from_purge(what: &Purge) -> Self {
         match what {
             Purge::Key(key) => Self::Key(key.clone()),
             Purge::Prefix(prefix) => Self::Prefix(prefix.clone()),
@@ -57,13 +57,13 @@ impl CountScope {
         }
     }
 
-    /// Counts the responses in this scope, for at most [`PATIENCE`].
+    /// Counts the responses in this scope, for at most [`COUNT_TIMEOUT`].
     pub(super) async fn count(&self, storage: &Storage) -> ObjectCount {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + COUNT_TIMEOUT;
         let mut found = 0;
         let mut cursor = Some(0);
         while let Some(from) = cursor.filter(|_| Instant::now() < deadline)
-            && let Ok(Ok(batch)) = timeout_at(deadline, self.next(storage, from)).await
+            && let Ok(Ok(batch)) = timeout_at(deadline, self.next_batch(storage, from)).await
         {
             found += batch.hashes.len() as u64;
             cursor = batch.cursor;
@@ -72,7 +72,7 @@ impl CountScope {
     }
 
     /// Scans the next batch of matching responses, starting at `cursor`. Pass 0 for the first batch.
-    pub(super) async fn next(
+    pub(super) async fn next_batch(
         &self,
         storage: &Storage,
         cursor: u64,
@@ -80,7 +80,7 @@ impl CountScope {
         let mut hashes = Vec::new();
         let (prefix, tag) = match self {
             Self::Key(key) => {
-                match storage.listed(key).await {
+                match storage.meta_for_listing(key).await {
                     Ok(Some(meta)) if cursor == 0 => hashes.push(hash(&meta)),
                     Ok(_) | Err(CacheError::InvalidKey { .. }) => {}
                     Err(error) => return Err(error.into()),
@@ -94,7 +94,7 @@ impl CountScope {
             Some(tag) => storage.walk_tag(tag, cursor).await,
             None => storage.walk_prefix(&prefix, cursor).await,
         };
-        let deadline = Instant::now() + BATCH_TIME;
+        let deadline = Instant::now() + MAX_BATCH_TIME;
         while let Some(meta) = walk.next().await.transpose()? {
             let has_tag = tag.is_none_or(|tag| meta.tags.contains(tag));
             if is_url(&meta.key) && meta.key.starts_with(&prefix) && has_tag {
@@ -110,6 +110,6 @@ impl CountScope {
 }
 
 fn hash(meta: &ObjectMeta) -> u64 {
-    let digest = Sha256::digest(common_key(&meta.key));
+    let digest = Sha256::digest(cluster_wide_key(&meta.key));
     digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }

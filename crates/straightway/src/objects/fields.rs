@@ -11,19 +11,20 @@ use http::{HeaderName, HeaderValue};
 pub(crate) const MAX_BYTES: usize = 16 * 1024;
 
 const VERSION: u8 = 1;
-/// The record kind for a header that is not in [`COMMON`]. The payload is the name's length (one byte), the lower-case name and the value.
-const NAMED: u8 = 0;
+/// The record kind for a header that is not in [`COMMON_HEADERS`]. The payload is the name's length (one byte), the lower-case name and the
+/// value.
+const KIND_NAMED_HEADER: u8 = 0;
 /// The lowest record kind that holds internal metadata instead of a header.
-const NOTES: u8 = 0x80;
+const FIRST_METADATA_KIND: u8 = 0x80;
 /// The kind of record that says that another version of the object may have been stored in the same second. It has no payload.
-const SHARED_SECOND: u8 = NOTES;
+const KIND_SHARED_SECOND: u8 = FIRST_METADATA_KIND;
 
 /// The name of the `CDN-Cache-Control` header (RFC 9213), which the `http` crate does not define.
 pub(crate) const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
 
 /// Common headers, which are encoded without their name: the record kind is `index + 1`. Only append to this list, because the kinds are
 /// stored on disk.
-static COMMON: [HeaderName; 8] = [
+static COMMON_HEADERS: [HeaderName; 8] = [
     http::header::CACHE_CONTROL,
     CDN_CACHE_CONTROL,
     http::header::EXPIRES,
@@ -55,16 +56,16 @@ impl StoredFields {
     pub(crate) fn encode(&self) -> Result<Bytes, TooLong> {
         let mut bytes = BytesMut::new();
         for (name, value) in &self.list {
-            if let Some(at) = COMMON.iter().position(|common| common == name) {
-                record(&mut bytes, kind_of(at), &[value.as_bytes()])?;
+            if let Some(at) = COMMON_HEADERS.iter().position(|common| common == name) {
+                put_record(&mut bytes, kind_of(at), &[value.as_bytes()])?;
             } else {
                 let name = name.as_str().as_bytes();
                 let len = u8::try_from(name.len()).map_err(|_| TooLong)?;
-                record(&mut bytes, NAMED, &[&[len], name, value.as_bytes()])?;
+                put_record(&mut bytes, KIND_NAMED_HEADER, &[&[len], name, value.as_bytes()])?;
             }
         }
         if self.shared_second {
-            record(&mut bytes, SHARED_SECOND, &[])?;
+            put_record(&mut bytes, KIND_SHARED_SECOND, &[])?;
         }
         if bytes.len() > MAX_BYTES { Err(TooLong) } else { Ok(bytes.freeze()) }
     }
@@ -77,9 +78,9 @@ impl StoredFields {
             let len = usize::from(u16::from_le_bytes([low, high]));
             let Some((payload, tail)) = tail.split_at_checked(len) else { break };
             rest = tail;
-            if kind == SHARED_SECOND {
+            if kind == KIND_SHARED_SECOND {
                 fields.shared_second = true;
-            } else if let Some((name, value)) = field(kind, payload)
+            } else if let Some((name, value)) = decode_field(kind, payload)
                 && let Ok(value) = HeaderValue::from_maybe_shared(bytes.slice_ref(value))
             {
                 fields.list.push((name, value));
@@ -89,14 +90,14 @@ impl StoredFields {
     }
 
     /// Returns all `Content-Encoding` values joined by commas, or an empty string if there are none.
-    pub(crate) fn coding(&self) -> String {
+    pub(crate) fn content_encoding(&self) -> String {
         let lines = self.list.iter().filter(|(name, _)| *name == CONTENT_ENCODING);
         let lines: Vec<_> = lines.filter_map(|(_, coding)| coding.to_str().ok()).collect();
         lines.join(", ")
     }
 }
 
-fn record(bytes: &mut BytesMut, kind: u8, payload: &[&[u8]]) -> Result<(), TooLong> {
+fn put_record(bytes: &mut BytesMut, kind: u8, payload: &[&[u8]]) -> Result<(), TooLong> {
     if bytes.is_empty() {
         bytes.put_u8(VERSION);
     }
@@ -114,13 +115,13 @@ const fn kind_of(at: usize) -> u8 {
     at as u8 + 1
 }
 
-fn field(kind: u8, payload: &[u8]) -> Option<(HeaderName, &[u8])> {
-    if kind == NAMED {
+fn decode_field(kind: u8, payload: &[u8]) -> Option<(HeaderName, &[u8])> {
+    if kind == KIND_NAMED_HEADER {
         let (len, rest) = payload.split_first()?;
         let (name, value) = rest.split_at_checked(usize::from(*len))?;
         return Some((HeaderName::from_bytes(name).ok()?, value));
     }
-    let name = COMMON.get(usize::from(kind - 1))?;
+    let name = COMMON_HEADERS.get(usize::from(kind - 1))?;
     Some((name.clone(), payload))
 }
 
@@ -131,7 +132,7 @@ mod tests {
 
     fn name() -> impl Strategy<Value = HeaderName> {
         prop_oneof![
-            (0..COMMON.len()).prop_map(|at| COMMON[at].clone()),
+            (0..COMMON_HEADERS.len()).prop_map(|at| COMMON_HEADERS[at].clone()),
             "[a-z][a-z0-9-]{0,30}".prop_map(|name| HeaderName::try_from(name).expect("a name")),
         ]
     }
@@ -145,16 +146,16 @@ mod tests {
         fn fields_come_back_in_order_past_records_of_later_versions(
             list in prop::collection::vec((name(), value()), 0..12),
             shared_second: bool,
-            unknown in (kind_of(COMMON.len())..=u8::MAX, prop::collection::vec(any::<u8>(), 0..40)),
+            unknown in (kind_of(COMMON_HEADERS.len())..=u8::MAX, prop::collection::vec(any::<u8>(), 0..40)),
         ) {
             let fields = StoredFields { list, shared_second };
             let bytes = fields.encode().expect("short");
             prop_assert_eq!(bytes.is_empty(), fields == StoredFields::default());
             prop_assert_eq!(&StoredFields::decode(&bytes), &fields);
             let (kind, payload) = unknown;
-            if kind != SHARED_SECOND {
+            if kind != KIND_SHARED_SECOND {
                 let mut later = BytesMut::new();
-                record(&mut later, kind, &[&payload]).expect("short");
+                put_record(&mut later, kind, &[&payload]).expect("short");
                 later.extend_from_slice(bytes.get(1..).unwrap_or_default());
                 prop_assert_eq!(&StoredFields::decode(&later.freeze()), &fields);
             }

@@ -8,16 +8,16 @@ use super::ObjectError;
 use super::front::Objects;
 
 /// Number of keys read per batch.
-const BATCH: usize = 1000;
+const BATCH_KEYS: usize = 1000;
 /// Number of keys sampled to check quickly whether a folder exists. One key is not enough, because the key index may list objects that are
 /// gone.
-const FEW: usize = 8;
+const EXISTENCE_SAMPLE_KEYS: usize = 8;
 /// The time limit for building one page of a listing. Needed because each object may cost a disk read.
-const MAX_TIME: Duration = Duration::from_secs(5);
+const MAX_PAGE_TIME: Duration = Duration::from_secs(5);
 /// The highest character, which sorts after all others in a key.
-const LAST: char = char::MAX;
+const MAX_CHAR: char = char::MAX;
 /// The key prefixes of cached origin responses, which share the cache with uploaded objects.
-const OF_RESPONSES: [&str; 3] = ["file:", "http:", "https:"];
+const RESPONSE_KEY_PREFIXES: [&str; 3] = ["file:", "http:", "https:"];
 
 /// One page of a folder listing.
 #[derive(Debug)]
@@ -40,20 +40,20 @@ pub(crate) struct FolderEntry {
 impl Objects {
     /// Lists up to `limit` direct children of the folder `prefix`, which is empty or ends with a slash. To continue a listing, pass the
     /// previous page's [`FolderPage::next`] as `after`.
-    pub(crate) async fn folder(
+    pub(crate) async fn list_folder(
         &self,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
     ) -> Result<FolderPage, ObjectError> {
-        let deadline = Instant::now() + MAX_TIME;
+        let deadline = Instant::now() + MAX_PAGE_TIME;
         let mut children: Vec<FolderEntry> = Vec::new();
         // The folder whose keys are passed over.
         let mut passed: Option<String> = None;
         let mut place = after.map(str::to_owned);
-        let mut from = place.as_deref().map(|place| end_of(prefix, place));
+        let mut from = place.as_deref().map(|place| resume_key(prefix, place));
         loop {
-            let keys = self.sorted_keys(prefix, from.as_deref(), BATCH).await?;
+            let keys = self.sorted_keys(prefix, from.as_deref(), BATCH_KEYS).await?;
             for key in &keys {
                 let rest = key.strip_prefix(prefix).unwrap_or_default();
                 let folder = rest.split_once('/').map(|(folder, _)| folder);
@@ -67,7 +67,7 @@ impl Objects {
                 }
                 let is_hidden = prefix.is_empty()
                     && found.is_none()
-                    && folder.is_some_and(|name| OF_RESPONSES.contains(&name));
+                    && folder.is_some_and(|name| RESPONSE_KEY_PREFIXES.contains(&name));
                 place = Some(rest.to_owned());
                 if let Some(name) = folder.filter(|_| found.is_some() || is_hidden) {
                     place = Some(format!("{name}/"));
@@ -82,31 +82,32 @@ impl Objects {
                     return Ok(FolderPage { children, next: place });
                 }
             }
-            let Some(last) = keys.last().filter(|_| keys.len() >= BATCH) else {
+            let Some(last) = keys.last().filter(|_| keys.len() >= BATCH_KEYS) else {
                 return Ok(FolderPage { children, next: None });
             };
-            from = place.as_deref().map(|place| end_of(prefix, place)).max(Some(last.clone()));
+            from = place.as_deref().map(|place| resume_key(prefix, place)).max(Some(last.clone()));
         }
     }
 
     /// Whether the folder `prefix` exists: it contains an object, or a placeholder object is stored under `prefix` itself.
     pub(crate) async fn is_folder(&self, prefix: &str) -> Result<bool, ObjectError> {
-        let keys = self.sorted_keys(prefix, None, FEW).await?;
+        let keys = self.sorted_keys(prefix, None, EXISTENCE_SAMPLE_KEYS).await?;
         for key in &keys {
             if self.stat(key).await?.is_some() {
                 return Ok(true);
             }
         }
-        Ok(keys.len() == FEW && !self.folder(prefix, None, 1).await?.children.is_empty())
+        Ok(keys.len() == EXISTENCE_SAMPLE_KEYS
+            && !self.list_folder(prefix, None, 1).await?.children.is_empty())
     }
 }
 
 /// Converts the cursor `place` into the key after which a listing resumes. If `place` is a subfolder, returns the last possible key in it,
 /// so that its contents are skipped.
-fn end_of(prefix: &str, place: &str) -> String {
+fn resume_key(prefix: &str, place: &str) -> String {
     let mut key = format!("{prefix}{place}");
     if place.ends_with('/') {
-        key.push(LAST);
+        key.push(MAX_CHAR);
     }
     key
 }

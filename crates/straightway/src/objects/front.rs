@@ -74,14 +74,14 @@ impl Objects {
 
     /// Handles a failed read of a locally stored object. Returns `Ok(())` if another cluster member may have a copy, in which case the
     /// caller should retry the lookup. Otherwise returns the error to report.
-    pub(crate) fn unreadable(
+    pub(crate) fn handle_read_error(
         &self,
         description: Option<&ObjectDescription>,
         error: CacheError,
     ) -> Result<(), ObjectError> {
         match self {
-            Self::Local(_) => Err(local::unreadable(error)),
-            Self::Cluster(member) => member.unreadable(description, error),
+            Self::Local(_) => Err(local::map_read_error(error)),
+            Self::Cluster(member) => member.handle_read_error(description, error),
         }
     }
 
@@ -157,13 +157,13 @@ impl Objects {
     pub(crate) async fn count_responses(&self, what: &Purge) -> ObjectCount {
         match self {
             _ if !may_cover_responses(what) => ObjectCount::default(),
-            Self::Local(local) => local.count(&CountScope::by(what)).await,
-            Self::Cluster(member) => member.count(&CountScope::by(what)).await,
+            Self::Local(local) => local.count(&CountScope::from_purge(what)).await,
+            Self::Cluster(member) => member.count(&CountScope::from_purge(what)).await,
         }
     }
 
     /// Whether the node may hold uploaded objects, as opposed to only cached origin responses.
-    pub(crate) async fn may_have_own(&self) -> bool {
+    pub(crate) async fn may_have_uploads(&self) -> bool {
         let mut after = None;
         // Each turn skips the keys of one scheme.
         loop {

@@ -5,7 +5,7 @@ use straightway_cluster::ObjectId;
 use straightway_proxy::key::{KeyForm, ResponseKey};
 
 /// The name prefix of the cluster's objects in the cache. No client's key starts with it.
-pub(crate) const MARK: &str = "\u{1}";
+pub(crate) const OBJECT_KEY_PREFIX: &str = "\u{1}";
 
 /// The key prefix of keep records, which protect files from eviction, in the cluster's replicated object catalogue.
 pub(crate) const KEEP_PREFIX: &str = "\u{1}keep:";
@@ -15,12 +15,12 @@ pub(crate) const AFTER_OBJECTS: &str = "\u{1}\u{10ffff}";
 
 /// Returns the local cache key for a cluster object.
 pub(crate) fn object_key(object: ObjectId) -> String {
-    format!("{MARK}{:016x}{:016x}", object.node, object.serial)
+    format!("{OBJECT_KEY_PREFIX}{:016x}{:016x}", object.node, object.serial)
 }
 
 /// Parses a local cache key into a cluster object ID. Returns `None` for other keys.
 pub(crate) fn object_of_key(key: &str) -> Option<ObjectId> {
-    let digits = key.strip_prefix(MARK)?;
+    let digits = key.strip_prefix(OBJECT_KEY_PREFIX)?;
     let (node, serial) = digits.split_at_checked(16)?;
     let parse = |text| u64::from_str_radix(text, 16).ok();
     Some(ObjectId { node: parse(node)?, serial: parse(serial)? })
@@ -28,7 +28,7 @@ pub(crate) fn object_of_key(key: &str) -> Option<ObjectId> {
 
 /// Whether `key` is in the cache's namespace for cluster objects.
 pub(crate) fn is_object_key(key: &str) -> bool {
-    key.starts_with(MARK)
+    key.starts_with(OBJECT_KEY_PREFIX)
 }
 
 /// Whether `key` belongs to a cached origin response, or to a variant or slice of such a response.
@@ -57,7 +57,7 @@ pub(super) fn family_of_key(key: &str) -> Option<&str> {
 
 /// Normalizes a response key so that it can be compared between cluster members. Removes the parts that differ per member: the ID of the
 /// list of `Vary` variants, and any hash computed with a mirror's secret.
-pub(super) fn common_key(key: &str) -> String {
+pub(super) fn cluster_wide_key(key: &str) -> String {
     let Some(parsed) = ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)
     else {
         return key.to_owned();
@@ -108,7 +108,7 @@ mod tests {
             (format!("#{hash}{hash}"), format!("#{hash}{hash}")),
             (format!("#sha256:{hash}{hash}"), format!("#sha256:{hash}{hash}")),
         ] {
-            assert_eq!(common_key(&format!("http://a/{rest}")), format!("http://a/{common}"));
+            assert_eq!(cluster_wide_key(&format!("http://a/{rest}")), format!("http://a/{common}"));
         }
         assert_eq!(["http://a/#name", "a#name"].map(family_of_key), [Some("http://a/#"), None]);
     }

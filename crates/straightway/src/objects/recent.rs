@@ -18,10 +18,10 @@ const WINDOW: Duration = Duration::from_secs(3);
 /// Maximum number of keys remembered per [`WINDOW`]. Once it is reached, every key is assumed to have been stored recently.
 const MAX_KEYS: usize = 100_000;
 /// Number of striped locks that serialize writes to the same key. Large enough that few keys share a lock.
-const TURNS: usize = 4096;
+const LOCK_SHARDS: usize = 4096;
 /// Maximum time that a write waits for an earlier write to the same key. The wait serves to detect two versions with the same
 /// `Last-Modified` second, and after this long their timestamps differ anyway.
-const PATIENCE: Duration = Duration::from_secs(5);
+const KEY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tracks recently written keys, to detect two versions of an object with the same `Last-Modified` second.
 #[derive(Debug)]
@@ -48,22 +48,22 @@ impl RecentKeys {
         let now = Instant::now();
         Self {
             recent: Mutex::new(Recent::new(now)),
-            turns: (0..TURNS).map(|_| Turns::default()).collect(),
+            turns: (0..LOCK_SHARDS).map(|_| Turns::default()).collect(),
             started: (!is_new).then(|| now + Duration::from_secs(1)),
         }
     }
 
-    /// Waits up to [`PATIENCE`] for earlier commits to `key`, then records the key as recently written. Hold the returned guard until the
-    /// new version is committed.
+    /// Waits up to [`KEY_LOCK_TIMEOUT`] for earlier commits to `key`, then records the key as recently written. Hold the returned guard
+    /// until the new version is committed.
     pub(super) async fn begin(&self, key: &str) -> PendingVersion<'_> {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let hash = hasher.finish();
         #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]
-        let turn = self.turns[hash as usize % TURNS].lock();
-        let turn = timeout(PATIENCE, turn).await.ok();
+        let turn = self.turns[hash as usize % LOCK_SHARDS].lock();
+        let turn = timeout(KEY_LOCK_TIMEOUT, turn).await.ok();
         let now = Instant::now();
-        let is_again = self.recent.lock().note(hash, now);
+        let is_again = self.recent.lock().check_and_insert(hash, now);
         let shares_second = is_again || self.started.is_some_and(|until| now < until);
         PendingVersion { shares_second, _turn: turn }
     }
@@ -82,7 +82,7 @@ impl Recent {
         Self { began, current: HashSet::new(), previous: HashSet::new() }
     }
 
-    fn note(&mut self, key: u64, now: Instant) -> bool {
+    fn check_and_insert(&mut self, key: u64, now: Instant) -> bool {
         let age = now.saturating_duration_since(self.began);
         if age >= WINDOW {
             let last = std::mem::take(&mut self.current);
@@ -121,10 +121,10 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut recent = Recent::new(start);
-        assert!(!recent.note(1, at(2999)));
-        assert!(recent.note(1, at(3000)) && recent.note(1, at(5998)));
-        assert!(!recent.note(2, at(5999)));
-        assert!(!recent.note(1, at(60_000)));
-        assert!(recent.note(1, at(60_001)));
+        assert!(!recent.check_and_insert(1, at(2999)));
+        assert!(recent.check_and_insert(1, at(3000)) && recent.check_and_insert(1, at(5998)));
+        assert!(!recent.check_and_insert(2, at(5999)));
+        assert!(!recent.check_and_insert(1, at(60_000)));
+        assert!(recent.check_and_insert(1, at(60_001)));
     }
 }

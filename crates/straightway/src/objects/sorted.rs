@@ -9,7 +9,7 @@ use super::names::AFTER_OBJECTS;
 use crate::storage::Storage;
 
 /// The time limit for a scan of all objects.
-const MAX_TIME: Duration = Duration::from_secs(5);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns up to `at_most` sorted keys that start with `prefix` and come after `after`. May include keys whose objects no longer exist.
 pub(super) async fn keys(
@@ -22,12 +22,12 @@ pub(super) async fn keys(
     let after = after.max(Some(AFTER_OBJECTS));
     match storage.sorted_keys(prefix, after, at_most).await {
         Some(keys) => Ok(keys),
-        None => by_walk(storage, prefix, after, at_most).await,
+        None => keys_by_full_scan(storage, prefix, after, at_most).await,
     }
 }
 
 /// The fallback for [`keys`] while the cache rebuilds its key index after a crash. Scans all objects and sorts the matching keys.
-async fn by_walk(
+async fn keys_by_full_scan(
     storage: &Storage,
     prefix: &str,
     after: Option<&str>,
@@ -35,7 +35,7 @@ async fn by_walk(
 ) -> Result<Vec<String>, ObjectError> {
     let mut keys = BTreeSet::new();
     let mut walk = storage.walk_prefix(prefix, 0).await;
-    let deadline = Instant::now() + MAX_TIME;
+    let deadline = Instant::now() + SCAN_TIMEOUT;
     loop {
         let next = timeout_at(deadline, walk.next()).await;
         let Some(next) = next.map_err(|_| ObjectError::Unsorted)? else { break };

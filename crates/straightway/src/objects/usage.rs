@@ -9,7 +9,7 @@ use super::names::{is_object_key, is_url};
 use crate::storage::Storage;
 
 /// Allows one disk usage scan at a time, because each takes a CPU core and tens of MiB.
-static TURN: Semaphore = Semaphore::const_new(1);
+static SCAN_LOCK: Semaphore = Semaphore::const_new(1);
 
 /// Selects the objects that a disk usage scan includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(crate) async fn survey(
     (prefix, host): (String, String),
     counted: SurveyScope,
 ) -> Result<UsageSurvey, String> {
-    in_turn(move || {
+    run_exclusively(move || {
         let mut counting = UsageCounter::new(&routes, &prefix, &host);
         let is_whole = storage.measure(
             &counting.ranges(),
@@ -49,10 +49,10 @@ pub(crate) async fn survey(
 
 /// Runs the disk usage scan `survey` on a blocking thread, after earlier scans have finished. A running scan holds its permit until it
 /// ends, even if the future is dropped.
-pub(super) async fn in_turn(
+pub(super) async fn run_exclusively(
     survey: impl FnOnce() -> Result<UsageSurvey, String> + Send + 'static,
 ) -> Result<UsageSurvey, String> {
-    let turn = TURN.acquire().await;
+    let turn = SCAN_LOCK.acquire().await;
     let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;
         survey()

@@ -11,7 +11,7 @@ use straightway_packet::overlay::{Control, Message, PacketType};
 use super::socket::{MIN_PROBE, ProbeError, bind};
 
 /// Interval between checks of the stop flag.
-const PAUSE: Duration = Duration::from_millis(100);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Answers probes until `stop` is set. Calls `ready` with the address once it listens.
 ///
@@ -40,7 +40,7 @@ fn answer(socket: Arc<UdpSocket>, stop: &AtomicBool) -> Result<(), ProbeError> {
     let mut receiver = BatchReceiver::new(socket, options)?;
     let mut askers = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        receiver.receive(PAUSE)?;
+        receiver.receive(STOP_CHECK_INTERVAL)?;
         let probes = || receiver.datagrams().filter(|probe| probe.bytes.len() >= MIN_PROBE);
         // One buffer for the answers to all of them.
         let mut answers = Arena::new(pool.acquire(probes().count() * MIN_PROBE)?);

@@ -79,11 +79,11 @@ impl Report {
 }
 
 /// Maximum number of probes in flight during the throughput test.
-const WINDOW: u64 = 64;
+const MAX_IN_FLIGHT: u64 = 64;
 /// If the throughput test gets no reply for this long, the probes in flight count as lost.
-const STALLED: Duration = Duration::from_millis(100);
+const STALL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The combined size of the IP and UDP headers, for IPv4 and for IPv6.
-const HEADERS: [usize; 2] = [28, 48];
+const IP_UDP_HEADER_BYTES: [usize; 2] = [28, 48];
 
 /// Measures the path to `target`. Calls `on_progress` with the current step and its progress.
 ///
@@ -101,16 +101,16 @@ pub fn probe(
     };
     let mut prober = Prober::new(target)?;
     on_progress("looking for the listener");
-    prober.greet(options.timeout)?;
+    prober.check_reachable(options.timeout)?;
     let mut report = Report {
         path_mtu: prober.path_mtu(options.mtu_timeout, &mut on_progress)?,
         ..Report::default()
     };
     for &size in &options.sizes {
         let size = size.clamp(MIN_PROBE, 65_507);
-        let tally = prober.one_by_one(size, options, &mut on_progress)?;
+        let tally = prober.send_paced(size, options, &mut on_progress)?;
         on_progress(&format!("{size} bytes: as fast as answers come"));
-        let pps = prober.flood(size, options.flood)?;
+        let pps = prober.measure_throughput(size, options.flood)?;
         report.sizes.push(SizeReport { size, tally, pps, bytes_per_second: pps * size as f64 });
     }
     Ok(report)
@@ -168,7 +168,7 @@ impl Prober {
     }
 
     /// Waits up to `at_most` for one batch of replies. Calls `each` with each reply's sequence number and arrival time in nanoseconds.
-    fn answers(
+    fn receive_replies(
         &mut self,
         at_most: Duration,
         mut each: impl FnMut(u32, u64),
@@ -187,10 +187,10 @@ impl Prober {
     }
 
     /// Checks that a listener answers, with up to three probes.
-    fn greet(&mut self, timeout: Duration) -> Result<(), ProbeError> {
+    fn check_reachable(&mut self, timeout: Duration) -> Result<(), ProbeError> {
         const TRIES: u64 = 3;
         for _ in 0..TRIES {
-            if self.is_answered(MIN_PROBE, timeout)? {
+            if self.probe_once(MIN_PROBE, timeout)? {
                 return Ok(());
             }
         }
@@ -198,7 +198,7 @@ impl Prober {
     }
 
     /// Sends one probe of `size` bytes, and returns whether its reply arrives within `timeout`.
-    fn is_answered(&mut self, size: usize, timeout: Duration) -> Result<bool, ProbeError> {
+    fn probe_once(&mut self, size: usize, timeout: Duration) -> Result<bool, ProbeError> {
         let wanted = self.next_id;
         self.queue(size)?;
         self.sender.flush(timeout)?;
@@ -209,7 +209,7 @@ impl Prober {
         let mut found = false;
         while !found && Instant::now() < deadline {
             let left = deadline.saturating_duration_since(Instant::now());
-            self.answers(left, |id, _| found |= id == wanted)?;
+            self.receive_replies(left, |id, _| found |= id == wanted)?;
         }
         Ok(found)
     }
@@ -225,7 +225,7 @@ impl Prober {
         if never_fragment(apart.sender.socket()).is_err() {
             return Ok(None);
         }
-        let headers = HEADERS[usize::from(self.target.is_ipv6())];
+        let headers = IP_UDP_HEADER_BYTES[usize::from(self.target.is_ipv6())];
         let mut good = MIN_PROBE;
         let mut bad = 65_508;
         while good + 1 < bad {
@@ -238,7 +238,7 @@ impl Prober {
             on_progress(&format!("path MTU: {} to {} bytes", good + headers, bad + headers - 1));
             let mut passed = false;
             for _ in 0..TRIES {
-                passed = passed || apart.is_answered(size, timeout)?;
+                passed = passed || apart.probe_once(size, timeout)?;
             }
             if passed { good = size } else { bad = size }
         }
@@ -246,7 +246,7 @@ impl Prober {
     }
 
     /// Sends a series of probes at an even pace, and tallies the answers.
-    fn one_by_one(
+    fn send_paced(
         &mut self,
         size: usize,
         options: &Options,
@@ -270,7 +270,7 @@ impl Prober {
                 drop(self.sender.take_refused());
             }
             let wait = if all_sent { options.timeout } else { pacer.wait(self.started.elapsed()) };
-            self.answers(wait.min(Duration::from_millis(50)), |id, at| {
+            self.receive_replies(wait.min(Duration::from_millis(50)), |id, at| {
                 tally.answered(id, at);
             })?;
             on_progress(&format!(
@@ -281,27 +281,27 @@ impl Prober {
         }
     }
 
-    /// Keeps [`WINDOW`] probes in flight for `time`, and returns the answers per second.
-    fn flood(&mut self, size: usize, time: Duration) -> Result<f64, ProbeError> {
+    /// Keeps [`MAX_IN_FLIGHT`] probes in flight for `time`, and returns the answers per second.
+    fn measure_throughput(&mut self, size: usize, time: Duration) -> Result<f64, ProbeError> {
         let started = Instant::now();
         // Ignores duplicate answers, and answers to probes that were not sent.
         let mut tally = Tally::starting_at(self.next_id);
         let mut given_up = 0;
         let mut last_answer = Instant::now();
         while started.elapsed() < time {
-            while tally.lost().saturating_sub(given_up) < WINDOW {
+            while tally.lost().saturating_sub(given_up) < MAX_IN_FLIGHT {
                 tally.sent(self.now_ns());
                 self.queue(size)?;
             }
             self.sender.try_flush()?;
             drop(self.sender.take_refused());
             let before = tally.received();
-            self.answers(Duration::from_millis(5), |id, at| {
+            self.receive_replies(Duration::from_millis(5), |id, at| {
                 tally.answered(id, at);
             })?;
             if tally.received() > before {
                 last_answer = Instant::now();
-            } else if last_answer.elapsed() > STALLED {
+            } else if last_answer.elapsed() > STALL_TIMEOUT {
                 given_up = tally.lost();
                 last_answer = Instant::now();
             }

@@ -18,7 +18,7 @@ impl RateLimit {
     }
 
     /// Returns the nanoseconds needed for `units` requests or bytes at the allowed rate: `units * period_ns / count`.
-    pub(super) fn time_of(&self, units: u64) -> u64 {
+    pub(super) fn cost_ns(&self, units: u64) -> u64 {
         let ns = u128::from(units) * u128::from(self.period_ns) / u128::from(self.count);
         u64::try_from(ns).unwrap_or(u64::MAX)
     }
@@ -31,7 +31,7 @@ impl RateLimit {
 
     /// Checks whether a client is within the rate limit, and otherwise returns the time to wait as the error. `used_until_ns` is the time
     /// at which the client's allowance will be fully restored.
-    pub(super) fn admits(&self, used_until_ns: u64, now_ns: u64) -> Result<(), Duration> {
+    pub(super) fn check(&self, used_until_ns: u64, now_ns: u64) -> Result<(), Duration> {
         match used_until_ns.saturating_sub(now_ns).checked_sub(self.ahead_ns) {
             None | Some(0) => Ok(()),
             Some(wait_ns) => Err(Duration::from_nanos(wait_ns)),
@@ -40,8 +40,8 @@ impl RateLimit {
 
     /// Charges `units` requests or bytes to a client. Returns the new `used_until_ns`, the time at which the client's allowance will be
     /// fully restored.
-    pub(super) fn take(&self, used_until_ns: u64, now_ns: u64, units: u64) -> u64 {
-        used_until_ns.max(now_ns).saturating_add(self.time_of(units))
+    pub(super) fn charge(&self, used_until_ns: u64, now_ns: u64, units: u64) -> u64 {
+        used_until_ns.max(now_ns).saturating_add(self.cost_ns(units))
     }
 }
 
@@ -59,18 +59,18 @@ mod tests {
             steps in proptest::collection::vec(0..50_000_000u64, 1..300),
         ) {
             let plain = RateLimit::new(count, Duration::from_secs(1), Duration::ZERO);
-            let ahead = Duration::from_nanos(plain.time_of(burst));
+            let ahead = Duration::from_nanos(plain.cost_ns(burst));
             let share = RateLimit::new(count, Duration::from_secs(1), ahead);
             let mut now_ns = 0;
             let mut used = 0;
             let mut admitted = 0;
             for step in steps {
                 now_ns += step;
-                if let Err(wait) = share.admits(used, now_ns) {
+                if let Err(wait) = share.check(used, now_ns) {
                     let wait_ns = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX);
-                    prop_assert!(share.admits(used, now_ns + wait_ns).is_ok());
+                    prop_assert!(share.check(used, now_ns + wait_ns).is_ok());
                 } else {
-                    used = share.take(used, now_ns, 1);
+                    used = share.charge(used, now_ns, 1);
                     admitted += 1;
                 }
             }

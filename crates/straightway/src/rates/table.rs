@@ -25,7 +25,7 @@ pub(super) struct UsedAllowance {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Client {
-    /// The client's address as a number (see [`name`]), or 0 for an entry without a client.
+    /// The client's address as a number (see [`client_key`]), or 0 for an entry without a client.
     client: u64,
     used: UsedAllowance,
 }
@@ -44,7 +44,7 @@ impl AllowanceTable {
     /// Calls `look` with the rate limiter state of `client`, creating the state if needed. If the hash bucket is full, evicts the client
     /// with the lowest usage, which resets that client's limit.
     pub(super) fn with<R>(&self, client: IpAddr, look: impl FnOnce(&mut UsedAllowance) -> R) -> R {
-        let client = name(client);
+        let client = client_key(client);
         #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]
         let place = self.hasher.hash_one(client) as usize % SETS;
         let mut set = self.sets[place].lock();
@@ -63,7 +63,7 @@ impl AllowanceTable {
 }
 
 /// Maps a client to a non-zero table key: its IPv4 address, or the /64 prefix of its IPv6 address.
-fn name(client: IpAddr) -> u64 {
+fn client_key(client: IpAddr) -> u64 {
     match client.to_canonical() {
         // No IPv6 network has this prefix.
         IpAddr::V4(v4) => 0xffff << 32 | u64::from(v4.to_bits()),
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_network_of_ipv6_is_one_client() {
-        let named = |text: &str| name(text.parse().expect("an address"));
+        let named = |text: &str| client_key(text.parse().expect("an address"));
         assert_eq!(named("2001:db8::1"), named("2001:db8::ffff:1"));
         assert_ne!(named("2001:db8::1"), named("2001:db8:0:1::1"));
         assert_eq!(named("::ffff:192.0.2.1"), named("192.0.2.1"));

@@ -18,7 +18,7 @@ pub(super) enum AckState {
 }
 
 impl AckState {
-    pub(super) fn received(&mut self) {
+    pub(super) fn on_received(&mut self) {
         if *self == Self::Sent {
             *self = Self::Delayed;
         }
@@ -26,17 +26,17 @@ impl AckState {
 
     /// Called when an HTTP/1 read would block. Sends the delayed ACK at once if a request is in progress, because the rest of the request
     /// is then missing and the client may be waiting for the ACK.
-    pub(super) fn starved(&mut self, phase: Phase, tcp: &TcpStream) {
+    pub(super) fn on_read_blocked(&mut self, phase: Phase, tcp: &TcpStream) {
         if *self == Self::Delayed
             && matches!(phase, Phase::Head | Phase::Handling | Phase::Receiving)
         {
-            self.hurry(tcp);
+            self.ack_now(tcp);
         }
     }
 
     /// Makes the kernel send any delayed TCP ACK immediately. Has an effect only on Linux.
     #[cold]
-    pub(super) fn hurry(&mut self, tcp: &TcpStream) {
+    pub(super) fn ack_now(&mut self, tcp: &TcpStream) {
         *self = Self::Quick;
         if let Err(error) = crate::sys::acknowledge_now(tcp) {
             tracing::debug!(%error, "an acknowledgement stays delayed");

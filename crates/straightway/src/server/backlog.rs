@@ -31,13 +31,13 @@ impl SendBacklog {
         self.copying.is_some()
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.copies.iter().map(Bytes::len).sum::<usize>() < MAX_BYTES
     }
 
     /// Copies bytes from the first non-empty slice into the backlog, and returns how many. After `Pending`, the caller must retry with the
     /// same leading bytes.
-    pub(super) fn poll_take(
+    pub(super) fn poll_copy_from(
         &mut self,
         cx: &mut Context<'_>,
         exchange: &Exchange,

@@ -44,7 +44,7 @@ pub(super) fn builder() -> Builder {
     builder
 }
 
-/// Serves requests until the client disconnects, a timeout expires or the node shuts down. A new or [idle](Exchange::is_to_be_parked)
+/// Serves requests until the client disconnects, a timeout expires or the node shuts down. A new or [idle](Exchange::should_park)
 /// connection holds only its socket, and no buffers.
 pub(super) async fn serve<T: Transport>(
     pool: &Arc<WorkerConnections>,
@@ -60,13 +60,14 @@ pub(super) async fn serve<T: Transport>(
     let mut parked = Some(ClientSocket::new(transport, exchange.clone()));
     while let Some(mut socket) = parked {
         poll_fn(|cx| {
-            let is_needed =
-                exchange.cut().is_some() || exchange.node().is_draining() || socket.has_work(cx);
+            let is_needed = exchange.cut_reason().is_some()
+                || exchange.node().is_draining()
+                || socket.has_work(cx);
             if is_needed { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-        exchange.unparked(pool.unparked.fetch_add(1, Ordering::Relaxed) < MAX_BUSY_CONNECTIONS);
-        parked = Box::pin(answer(pool, socket, exchange)).await;
+        exchange.on_unparked(pool.unparked.fetch_add(1, Ordering::Relaxed) < MAX_BUSY_CONNECTIONS);
+        parked = Box::pin(serve_until_idle(pool, socket, exchange)).await;
         pool.unparked.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -82,23 +83,23 @@ enum End {
 
 /// Serves requests until the connection goes idle, then frees hyper's buffers and returns the socket. Returns `None` if the connection has
 /// ended.
-async fn answer<T: Transport>(
+async fn serve_until_idle<T: Transport>(
     pool: &Arc<WorkerConnections>,
     socket: ClientSocket<T>,
     exchange: &Arc<Exchange>,
 ) -> Option<ClientSocket<T>> {
     let service = service_fn(|request: Request<Incoming>| {
         let (parts, body) = request.into_parts();
-        route::handle(exchange, parts, RequestBody::of_connection(body, exchange))
+        route::handle(exchange, parts, RequestBody::from_http1(body, exchange))
     });
     let mut connection = pool.http.serve_connection(socket, service);
     let mut draining = false;
     let end = poll_fn(|cx| {
-        if exchange.cut().is_some() {
+        if exchange.cut_reason().is_some() {
             return Poll::Ready(End::Cut);
         }
         let mut progress = Pin::new(&mut connection).poll(cx);
-        if progress.is_pending() && !draining && exchange.is_to_drain() {
+        if progress.is_pending() && !draining && exchange.should_drain() {
             draining = true;
             // Only now, because a request that has arrived by now gets an answer.
             Pin::new(&mut connection).graceful_shutdown();
@@ -117,7 +118,7 @@ async fn answer<T: Transport>(
             {
                 Poll::Ready(End::Closed)
             }
-            Poll::Pending if exchange.is_to_be_parked() && !exchange.node().is_draining() => {
+            Poll::Pending if exchange.should_park() && !exchange.node().is_draining() => {
                 Poll::Ready(End::Parked)
             }
             Poll::Pending => Poll::Pending,

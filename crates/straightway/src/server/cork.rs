@@ -5,7 +5,7 @@
 use tokio::net::TcpStream;
 
 /// Minimum body size for using `TCP_CORK`. For smaller bodies, setting and clearing the option costs more than it saves.
-const LONG_BYTES: u64 = 1 << 20;
+const MIN_BODY_BYTES: u64 = 1 << 20;
 
 /// Tracks whether `TCP_CORK` is set on a socket. While it is set, the kernel delays partial TCP segments for up to 200 ms.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ impl Cork {
     /// Sets `TCP_CORK` if the next write is cached data (`is_stored`) of a large body, and clears it otherwise. Uncached data may be
     /// followed by a pause, so corking would delay it.
     pub(super) fn before_send(&mut self, tcp: &TcpStream, is_stored: bool, body_len: u64) {
-        self.set(tcp, is_stored && body_len >= LONG_BYTES);
+        self.set(tcp, is_stored && body_len >= MIN_BODY_BYTES);
     }
 
     pub(super) fn is_on(&self) -> bool {

@@ -70,9 +70,9 @@ impl Stream {
         if connection.open.fetch_add(1, Ordering::Relaxed) == 0 {
             connection.exchange.enter(Phase::Handling);
         }
-        let exchange = Arc::new(Exchange::stream_of(&connection.exchange));
+        let exchange = Arc::new(Exchange::for_stream(&connection.exchange));
         let registration =
-            ConnectionRegistration::of_stream(connection.pool.clone(), exchange.clone());
+            ConnectionRegistration::for_stream(connection.pool.clone(), exchange.clone());
         Self { connection: connection.clone(), exchange, _registration: registration }
     }
 
@@ -90,7 +90,11 @@ impl Stream {
                     is_registered = true;
                 }
                 // h2 resets a stream whose handles are dropped.
-                if exchange.cut().is_some() { Poll::Ready(Ok(())) } else { task.as_mut().poll(cx) }
+                if exchange.cut_reason().is_some() {
+                    Poll::Ready(Ok(()))
+                } else {
+                    task.as_mut().poll(cx)
+                }
             });
             if let Err(error) = result.await {
                 tracing::debug!(%error, "an HTTP/2 stream ended early");
@@ -157,7 +161,7 @@ pub(super) async fn serve<T: Transport>(
             exchange.register(cx.waker());
             registered = true;
         }
-        let cut = exchange.cut();
+        let cut = exchange.cut_reason();
         if matches!(cut, Some(CutReason::Stalled | CutReason::Revoked)) {
             return Poll::Ready(cut);
         }
@@ -182,7 +186,7 @@ pub(super) async fn serve<T: Transport>(
         }
         let Some(unused) = unused.filter(|_| !is_used()) else { return Poll::Pending };
         let has_delivered = !exchange.had_request()
-            || !unsent.exist() && flushed.is_ready() && io.lock().socket.has_delivered();
+            || !unsent.has_any() && flushed.is_ready() && io.lock().socket.is_nearly_drained();
         // The sweep no longer watches a connection that it has cut.
         let is_stuck = cut.is_some() && unused >= exchange.node().limits().send_timeout;
         if has_delivered || is_stuck { Poll::Ready(cut) } else { Poll::Pending }
@@ -200,10 +204,10 @@ async fn answer(
     mut reply: SendResponse<Piece>,
     unsent: &Unsent,
 ) -> Result<(), h2::Error> {
-    as_in_http1(&mut request);
+    convert_to_http1(&mut request);
     let is_head = request.method() == Method::HEAD;
     let (parts, stream) = request.into_parts();
-    let (body, mut is_wanted) = RequestBody::of_stream(stream, &parts.headers);
+    let (body, mut is_wanted) = RequestBody::from_http2(stream, &parts.headers);
     let mut handling = pin!(route::handle(exchange, parts, body));
     let response = poll_fn(|cx| {
         if let Poll::Ready(Ok(response)) = handling.as_mut().poll(cx) {
@@ -222,7 +226,7 @@ async fn answer(
         reply.poll_reset(cx).map(|reason| Err(h2::Error::from(reason?)))
     });
     let (mut head, body) = response.await?.into_parts();
-    state_length_once(&mut head.headers);
+    dedup_content_length(&mut head.headers);
     if let Some(len) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
         head.headers.entry(CONTENT_LENGTH).or_insert(len.into());
     }
@@ -238,7 +242,7 @@ async fn answer(
     }
     // The last bytes are on their way. h2 keeps at most `SEND_BUFFER_BYTES` of them and one piece.
     exchange.enter(Phase::Flushing);
-    exchange.flushed();
+    exchange.on_flushed();
     Ok(())
 }
 
@@ -272,7 +276,7 @@ async fn send_body(
         };
         let len = bytes.len();
         if len > 0 {
-            exchange.refused();
+            exchange.on_write_blocked();
             // One byte only, so that a stream that waits does not bind the window of the connection.
             stream.reserve_capacity(1);
             while stream.capacity() == 0 {
@@ -285,7 +289,7 @@ async fn send_body(
                             body = Body::Empty;
                         }
                         ahead.push_back(frame);
-                        exchange.unpinned();
+                        exchange.clear_unpin_request();
                     }
                     stream.poll_capacity(cx)
                 });
@@ -293,7 +297,7 @@ async fn send_body(
             }
         }
         stream.send_data(Piece { bytes, _unsent: unsent.clone() }, is_last)?;
-        exchange.sent(len, 0);
+        exchange.on_sent(len, 0);
         if is_last {
             return Ok(());
         }
@@ -302,7 +306,7 @@ async fn send_body(
 
 /// Merges duplicate `Content-Length` values, which origins may send (RFC 9110 §8.6) but HTTP/2 clients reject. Removes the header if the
 /// values differ.
-fn state_length_once(headers: &mut HeaderMap) {
+fn dedup_content_length(headers: &mut HeaderMap) {
     let merged = {
         let lines = headers.get_all(CONTENT_LENGTH).iter();
         let mut lengths = lines
@@ -318,7 +322,7 @@ fn state_length_once(headers: &mut HeaderMap) {
 
 /// Rewrites an HTTP/2 request into HTTP/1.1 form: moves the authority into `Host`, and joins the `Cookie` headers (RFC 9113 §8.2.3,
 /// §8.3.1).
-fn as_in_http1<B>(request: &mut Request<B>) {
+fn convert_to_http1<B>(request: &mut Request<B>) {
     if let Some(path) = request.uri().path_and_query().cloned() {
         let host = request.uri().authority().map(|host| HeaderValue::from_str(host.as_str()));
         if let Some(Ok(host)) = host {
@@ -344,7 +348,7 @@ fn join_cookies(headers: &mut HeaderMap) {
 struct Unsent(Arc<()>);
 
 impl Unsent {
-    fn exist(&self) -> bool {
+    fn has_any(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
 }
@@ -381,7 +385,7 @@ mod tests {
             .header(COOKIE, "b=2")
             .body(())
             .expect("a request");
-        as_in_http1(&mut request);
+        convert_to_http1(&mut request);
         assert_eq!(request.uri(), "/k%20?q");
         let fields: Vec<_> = request.headers().values().collect();
         assert_eq!(fields, ["a.example:8443", "a=1; b=2"]);

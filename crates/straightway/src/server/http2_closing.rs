@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// The interval for checking whether a connection can be closed after GOAWAY.
-const PERIOD: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a connection stays open for requests that the client sent before it read the GOAWAY.
-const GRACE: Duration = Duration::from_secs(1);
+const GOAWAY_GRACE: Duration = Duration::from_secs(1);
 
 /// Measures how long an HTTP/2 connection has been idle since GOAWAY, to decide when to close it.
 pub(super) struct GoawayTimer {
@@ -20,22 +20,22 @@ pub(super) struct GoawayTimer {
 
 impl GoawayTimer {
     pub(super) fn begin() -> Self {
-        let mut checks = interval_at(Instant::now() + PERIOD, PERIOD);
+        let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { checks, unused: Duration::ZERO }
     }
 
     /// Returns how long the connection has had no open streams. Returns `None` between timer ticks, and while that time is less than
-    /// [`GRACE`].
+    /// [`GOAWAY_GRACE`].
     pub(super) fn poll_unused(&mut self, cx: &mut Context<'_>, is_used: bool) -> Option<Duration> {
         let mut is_due = false;
         while self.checks.poll_tick(cx).is_ready() {
             is_due = true;
-            self.unused += PERIOD;
+            self.unused += CHECK_INTERVAL;
         }
         if is_used {
             self.unused = Duration::ZERO;
         }
-        (is_due && self.unused >= GRACE).then_some(self.unused)
+        (is_due && self.unused >= GOAWAY_GRACE).then_some(self.unused)
     }
 }

@@ -13,7 +13,7 @@ use crate::state::NodeState;
 /// The listen backlog: the maximum number of connections that the kernel queues for `accept`.
 const BACKLOG: u32 = 4096;
 /// How long accepting pauses when the system has no file descriptors or memory left.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A listening socket for client traffic, as opposed to the admin API.
 #[derive(Debug)]
@@ -55,17 +55,17 @@ pub(super) async fn accept(
     let mut turn = 0;
     loop {
         let accepted = tokio::select! {
-            accepted = next(&listener, &node) => accepted,
+            accepted = accept_with_permit(&listener, &node) => accepted,
             _ = stop.changed() => return,
         };
         match accepted {
             Ok(accepted) => {
-                turn = hand_out(&workers, turn, accepted).await;
+                turn = dispatch_to_worker(&workers, turn, accepted).await;
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection failed");
-                if !is_of_one_connection(&error) {
-                    tokio::time::sleep(PAUSE).await;
+                if !is_connection_error(&error) {
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -74,9 +74,12 @@ pub(super) async fn accept(
 
 /// Accepts a connection, then waits for a permit under the connection limit. The permit is acquired second, so that an idle listener does
 /// not hold a permit that another listener could use.
-async fn next(listener: &DataListener, node: &NodeState) -> io::Result<AcceptedConnection> {
+async fn accept_with_permit(
+    listener: &DataListener,
+    node: &NodeState,
+) -> io::Result<AcceptedConnection> {
     let (stream, _) = listener.socket.accept().await?;
-    let permit = node.slots.free().await.ok_or(io::ErrorKind::Interrupted)?;
+    let permit = node.slots.acquire().await.ok_or(io::ErrorKind::Interrupted)?;
     Ok(AcceptedConnection {
         stream: stream.into_std()?,
         permit,
@@ -87,7 +90,7 @@ async fn next(listener: &DataListener, node: &NodeState) -> io::Result<AcceptedC
 
 /// Queues the connection for the worker at index `turn`, or for the next worker with room. Waits if all queues are full. Returns the `turn`
 /// for the next call.
-async fn hand_out(
+async fn dispatch_to_worker(
     workers: &[mpsc::Sender<AcceptedConnection>],
     turn: usize,
     mut accepted: AcceptedConnection,
@@ -108,7 +111,7 @@ async fn hand_out(
 }
 
 /// Whether an error concerns only the connection that was to be accepted, not the listener.
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted

@@ -66,7 +66,7 @@ impl DataServer {
     }
 
     /// Returns each network thread's clock, for the watchdog. A clock that has not advanced between two calls indicates a hung thread.
-    pub(crate) fn pulse(&self) -> Vec<u64> {
+    pub(crate) fn thread_clocks(&self) -> Vec<u64> {
         self.workers.iter().map(NetworkThread::clock_ms).collect()
     }
 

@@ -12,11 +12,11 @@ use tokio::time::{Instant, Sleep};
 use crate::http::exchange::Exchange;
 
 /// Maximum number of slices in one rate-limited vectored write.
-pub(super) const SLICES: usize = 8;
-/// The lower bound for the size of a rate-limited write, which is `(bytes_per_second / 8).clamp(MIN_BYTES, MAX_BYTES)`.
-const MIN_BYTES: u64 = 16 * 1024;
+pub(super) const MAX_WRITE_SLICES: usize = 8;
+/// The lower bound for the size of a rate-limited write, which is `(bytes_per_second / 8).clamp(MIN_WRITE_BYTES, MAX_WRITE_BYTES)`.
+const MIN_WRITE_BYTES: u64 = 16 * 1024;
 /// The upper bound for the size of one write to a client whose bandwidth is limited.
-const MAX_BYTES: u64 = 256 * 1024;
+const MAX_WRITE_BYTES: u64 = 256 * 1024;
 
 /// Delays and shortens a connection's writes to enforce the client's bandwidth limit.
 pub(super) struct BandwidthPacer {
@@ -27,19 +27,20 @@ pub(super) struct BandwidthPacer {
 
 impl BandwidthPacer {
     /// Creates the pacer for a connection, or returns `None` if no bandwidth limit is configured.
-    pub(super) fn of(exchange: &Exchange) -> Option<Self> {
+    pub(super) fn for_connection(exchange: &Exchange) -> Option<Self> {
         let bandwidth = exchange.node().rates.as_ref()?.bandwidth()?;
-        let at_once = usize::try_from((bandwidth / 8).clamp(MIN_BYTES, MAX_BYTES)).ok()?;
+        let at_once =
+            usize::try_from((bandwidth / 8).clamp(MIN_WRITE_BYTES, MAX_WRITE_BYTES)).ok()?;
         Some(Self { at_once, waiting: None })
     }
 
     /// Waits until the client's limit allows a send, and returns the part of the slices that may be sent.
-    pub(super) fn poll_part<'a>(
+    pub(super) fn poll_allowed_slices<'a>(
         &mut self,
         cx: &mut Context<'_>,
         exchange: &Exchange,
         slices: &'a [IoSlice<'_>],
-        part: &'a mut [IoSlice<'a>; SLICES],
+        part: &'a mut [IoSlice<'a>; MAX_WRITE_SLICES],
     ) -> Poll<&'a [IoSlice<'a>]> {
         let node = exchange.node();
         loop {
@@ -47,11 +48,11 @@ impl BandwidthPacer {
                 ready!(waiting.as_mut().poll(cx));
                 self.waiting = None;
             }
-            let (Some(rates), Some(client)) = (&node.rates, exchange.client.limited()) else {
+            let (Some(rates), Some(client)) = (&node.rates, exchange.client.rate_limit_ip()) else {
                 return Poll::Ready(slices);
             };
             match rates.may_send(client, node.now_ns()) {
-                Ok(()) => return Poll::Ready(first(slices, self.at_once, part)),
+                Ok(()) => return Poll::Ready(take_prefix(slices, self.at_once, part)),
                 Err(wait) => self.wait(wait, exchange),
             }
         }
@@ -59,24 +60,24 @@ impl BandwidthPacer {
 
     fn wait(&mut self, time: Duration, exchange: &Exchange) {
         // The delay is not caused by the client.
-        exchange.resumed();
+        exchange.reset_send_timeout();
         self.waiting = Some(Box::pin(tokio::time::sleep_until(Instant::now() + time)));
     }
 }
 
 /// Counts sent bytes against the client's limit on bandwidth.
-pub(super) fn count(exchange: &Exchange, bytes: usize) {
+pub(super) fn count_sent(exchange: &Exchange, bytes: usize) {
     let node = exchange.node();
-    if let (Some(rates), Some(client)) = (&node.rates, exchange.client.limited()) {
-        rates.sent(client, node.now_ns(), bytes as u64);
+    if let (Some(rates), Some(client)) = (&node.rates, exchange.client.rate_limit_ip()) {
+        rates.count_sent(client, node.now_ns(), bytes as u64);
     }
 }
 
 /// Fills `part` with up to `max_bytes` bytes from the start of `slices`, without copying, and returns the filled entries.
-fn first<'a>(
+fn take_prefix<'a>(
     slices: &'a [IoSlice<'_>],
     max_bytes: usize,
-    part: &'a mut [IoSlice<'a>; SLICES],
+    part: &'a mut [IoSlice<'a>; MAX_WRITE_SLICES],
 ) -> &'a [IoSlice<'a>] {
     let mut left = max_bytes;
     let mut count = 0;
@@ -105,11 +106,11 @@ mod tests {
             max_bytes in 1..40usize,
         ) {
             let slices: Vec<IoSlice<'_>> = bytes.iter().map(|slice| IoSlice::new(slice)).collect();
-            let mut part = [IoSlice::new(&[]); SLICES];
-            let found: Vec<u8> = first(&slices, max_bytes, &mut part).iter().flat_map(|slice| slice.to_vec()).collect();
+            let mut part = [IoSlice::new(&[]); MAX_WRITE_SLICES];
+            let found: Vec<u8> = take_prefix(&slices, max_bytes, &mut part).iter().flat_map(|slice| slice.to_vec()).collect();
             let all = bytes.concat();
             prop_assert!(all.starts_with(&found) && found.len() <= max_bytes);
-            let has_room = bytes.iter().filter(|slice| !slice.is_empty()).count() <= SLICES;
+            let has_room = bytes.iter().filter(|slice| !slice.is_empty()).count() <= MAX_WRITE_SLICES;
             prop_assert!(!has_room || found.len() == all.len().min(max_bytes));
             prop_assert!(!found.is_empty() || all.is_empty());
         }

@@ -59,7 +59,7 @@ impl WorkerConnections {
     }
 
     /// Resolves when no connection is left.
-    pub(super) async fn finished(&self) {
+    pub(super) async fn wait_until_empty(&self) {
         loop {
             let emptied = self.emptied.notified();
             tokio::pin!(emptied);
@@ -82,18 +82,18 @@ pub(super) struct ConnectionRegistration {
 }
 
 impl ConnectionRegistration {
-    pub(super) fn of_connection(
+    pub(super) fn for_connection(
         pool: Arc<WorkerConnections>,
         exchange: Arc<Exchange>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
         bump(&exchange.counters().accepted, 1);
-        let mut registration = Self::of_stream(pool, exchange);
+        let mut registration = Self::for_stream(pool, exchange);
         registration.permit = Some(permit);
         registration
     }
 
-    pub(super) fn of_stream(pool: Arc<WorkerConnections>, exchange: Arc<Exchange>) -> Self {
+    pub(super) fn for_stream(pool: Arc<WorkerConnections>, exchange: Arc<Exchange>) -> Self {
         let id = pool.next_id.fetch_add(1, Ordering::Relaxed);
         pool.open.lock().insert(id, exchange);
         Self { pool, id, permit: None }
@@ -109,7 +109,7 @@ impl Drop for ConnectionRegistration {
         // Dropping the exchange counts its last response, which must happen before the connection counts as closed.
         drop(exchange);
         if self.permit.is_some() {
-            bump(&self.pool.node.shard(self.pool.index).closed, 1);
+            bump(&self.pool.node.thread_counters(self.pool.index).closed, 1);
         }
         if empty {
             self.pool.emptied.notify_waiters();

@@ -44,7 +44,7 @@ async fn read_from(mut stream: TcpStream, exchange: &Exchange) -> Option<TcpStre
     let failure = match tokio::time::timeout(limit, read(&mut stream)).await {
         Ok(Ok(client)) => {
             if let Some(client) = client {
-                exchange.client.passed_on(client);
+                exchange.client.set_proxy_protocol_client(client);
             }
             return Some(stream);
         }
@@ -79,7 +79,7 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
     } else if header.starts_with(v1::PROTOCOL_PREFIX.as_bytes()) {
         read_line(stream, &mut header).await?;
     }
-    client(&header)
+    parse_client_address(&header)
 }
 
 /// Appends the rest of the current line to `line`. Later bytes stay in the socket's receive buffer.
@@ -113,7 +113,7 @@ async fn read_line(stream: &TcpStream, line: &mut Vec<u8>) -> io::Result<()> {
 }
 
 /// Parses a complete PROXY header and returns the client address, if it has one.
-fn client(header: &[u8]) -> io::Result<Option<SocketAddr>> {
+fn parse_client_address(header: &[u8]) -> io::Result<Option<SocketAddr>> {
     match HeaderResult::parse(header) {
         HeaderResult::V1(Ok(header)) => Ok(match header.addresses {
             v1::Addresses::Tcp4(all) => Some((all.source_address, all.source_port).into()),
@@ -155,7 +155,7 @@ mod tests {
             extra in proptest::collection::vec(any::<u8>(), 0..40),
         ) {
             let is = |header: &[u8], expected: SocketAddr| {
-                client(header).is_ok_and(|client| client == Some(expected))
+                parse_client_address(header).is_ok_and(|client| client == Some(expected))
             };
             let short = SocketAddr::from((v4, port));
             let long = SocketAddr::from((v6, port));
@@ -167,7 +167,7 @@ mod tests {
             let ports = [port.to_be_bytes(), 8080_u16.to_be_bytes()].concat();
             let rest = [&v4[..], &v4, &ports, &extra].concat();
             prop_assert!(is(&binary(1, 0x11, &rest), short));
-            prop_assert!(client(&binary(0, 0x11, &rest)).is_ok_and(|client| client.is_none()));
+            prop_assert!(parse_client_address(&binary(0, 0x11, &rest)).is_ok_and(|client| client.is_none()));
             let rest = [&v6[..], &v6, &ports, &extra].concat();
             prop_assert!(is(&binary(1, 0x21, &rest), long));
         }
@@ -177,9 +177,9 @@ mod tests {
             bytes in proptest::collection::vec(any::<u8>(), 0..60),
             text in "[ -~\r\n]{0,60}",
         ) {
-            let _ = client(&bytes);
-            let _ = client(&[b"PROXY ", text.as_bytes()].concat());
-            let _ = client(&[v2::PROTOCOL_PREFIX, &bytes].concat());
+            let _ = parse_client_address(&bytes);
+            let _ = parse_client_address(&[b"PROXY ", text.as_bytes()].concat());
+            let _ = parse_client_address(&[v2::PROTOCOL_PREFIX, &bytes].concat());
         }
     }
 
@@ -192,7 +192,10 @@ mod tests {
             binary(1, 0, &[]),
             binary(1, 0x31, &[0; 216]),
         ] {
-            assert!(client(&unknown).is_ok_and(|client| client.is_none()), "{unknown:?}");
+            assert!(
+                parse_client_address(&unknown).is_ok_and(|client| client.is_none()),
+                "{unknown:?}"
+            );
         }
         for wrong in [
             &b"PROXY TCP4 192.0.2.1 192.0.2.1 1\r\n"[..],
@@ -202,7 +205,7 @@ mod tests {
             &binary(1, 0x11, &[1, 2, 3]),
             &binary(2, 0x11, &[0; 12]),
         ] {
-            assert!(client(wrong).is_err(), "{wrong:?}");
+            assert!(parse_client_address(wrong).is_err(), "{wrong:?}");
         }
     }
 }

@@ -36,14 +36,14 @@ use super::ack::AckState;
 use super::backlog::SendBacklog;
 use super::cork::Cork;
 use super::pace::{self, BandwidthPacer};
-use super::transport::{Transport, in_steps};
+use super::transport::{Transport, write_in_chunks};
 use crate::counters::{CutReason, bump};
 use crate::deliveries::set_reset_on_close;
 use crate::http::exchange::{DiskRead, Exchange, Phase};
 
 /// Slices up to this length are assumed to be response heads or multipart framing. Longer slices are body data, and are checked for
 /// unintended copying.
-const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
+const MAX_FRAMING_BYTES: usize = 16 * 1024;
 /// The size above which an in-memory body slice counts as bulk data for `TCP_CORK`. Such a slice comes from the cache or a fast origin, so
 /// more data should follow immediately.
 const BULK_BYTES: usize = 256 * 1024;
@@ -85,7 +85,7 @@ pub(crate) struct ClientSocket<T: Transport> {
 
 impl<T: Transport> ClientSocket<T> {
     pub(crate) fn new(transport: T, exchange: Arc<Exchange>) -> Self {
-        let pace = BandwidthPacer::of(&exchange);
+        let pace = BandwidthPacer::for_connection(&exchange);
         Self {
             io: TokioIo::new(transport),
             exchange,
@@ -113,7 +113,7 @@ impl<T: Transport> ClientSocket<T> {
     /// Sends any delayed TCP ACK immediately, because the client may wait for the ACK before sending more.
     pub(super) fn acknowledge(&mut self) {
         if self.ack == AckState::Delayed {
-            self.ack.hurry(self.io.inner().tcp());
+            self.ack.ack_now(self.io.inner().tcp());
         }
     }
 
@@ -124,7 +124,7 @@ impl<T: Transport> ClientSocket<T> {
     }
 
     #[cold]
-    fn read_early(&mut self, mut buffer: ReadBufCursor<'_>) {
+    fn read_buffered(&mut self, mut buffer: ReadBufCursor<'_>) {
         let taken = self.early.len().min(buffer.remaining());
         buffer.put_slice(&self.early[..taken]);
         self.early.advance(taken);
@@ -135,7 +135,7 @@ impl<T: Transport> ClientSocket<T> {
 
     /// Whether the kernel's send queue holds no more than a few KiB. The check briefly shrinks the send buffer to its minimum and tests for
     /// writability. That disables buffer autotuning, so use it only just before closing.
-    pub(super) fn has_delivered(&self) -> bool {
+    pub(super) fn is_nearly_drained(&self) -> bool {
         let tcp = self.io.inner().tcp();
         let Ok(size) = sockopt::socket_send_buffer_size(tcp) else { return true };
         let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
@@ -188,15 +188,17 @@ impl<T: Transport> ClientSocket<T> {
             set_reset_on_close(self.io.inner().tcp().as_fd(), true);
         }
         let Some(tcp) = self.io.inner().bare() else {
-            ready!(self.poll_records(cx))?;
-            return in_steps(slices, |steps| Pin::new(&mut self.io).poll_write_vectored(cx, steps));
+            ready!(self.poll_flush_tls(cx))?;
+            return write_in_chunks(slices, |steps| {
+                Pin::new(&mut self.io).poll_write_vectored(cx, steps)
+            });
         };
         loop {
             if let Some(reading) = &mut self.reading {
                 let result = ready!(reading.as_mut().poll(cx));
                 self.reading = None;
                 match result? {
-                    0 => wait_if_full(tcp),
+                    0 => clear_ready_if_full(tcp),
                     sent => return Poll::Ready(Ok(sent)),
                 }
             }
@@ -204,36 +206,36 @@ impl<T: Transport> ClientSocket<T> {
             match tcp.try_io(Interest::WRITABLE, || self.exchange.send(tcp.as_fd(), slices)) {
                 Ok(SendOutcome::Sent(bytes)) => return Poll::Ready(Ok(bytes)),
                 Ok(SendOutcome::FromDisk(reading)) => self.reading = Some(reading),
-                Err(error) if is_passing(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 Err(error) => return Poll::Ready(Err(error)),
             }
         }
     }
 
     /// Flushes buffered TLS records to the socket.
-    fn poll_records(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush_tls(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let transport = self.io.inner();
         if !transport.has_unsent() {
             return Poll::Ready(Ok(()));
         }
         ready!(transport.tcp().poll_write_ready(cx))?;
         // The client has made room, even if not for all records.
-        self.exchange.resumed();
+        self.exchange.reset_send_timeout();
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
     /// Sends all bytes buffered in `self.backlog`, then frees that buffer.
     #[cold]
-    fn poll_backlog(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush_backlog(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(bytes) = self.backlog.as_ref().and_then(|backlog| backlog.front()) {
             let Poll::Ready(sent) = self.poll_send(cx, &[IoSlice::new(&bytes)])? else {
-                self.exchange.refused();
+                self.exchange.on_write_blocked();
                 return Poll::Pending;
             };
-            self.exchange.sent(sent, 0);
+            self.exchange.on_sent(sent, 0);
             self.unconfirmed_bytes += sent as u64;
             if self.pace.is_some() {
-                pace::count(&self.exchange, sent);
+                pace::count_sent(&self.exchange, sent);
             }
             if let Some(backlog) = &mut self.backlog {
                 backlog.advance(sent);
@@ -249,7 +251,7 @@ impl<T: Transport> ClientSocket<T> {
     /// If no copy is needed or the backlog is full, flushes the backlog instead. A result of `None` means that the caller must send
     /// `slices` itself.
     #[cold]
-    fn poll_take(
+    fn poll_copy_to_backlog(
         &mut self,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
@@ -259,25 +261,25 @@ impl<T: Transport> ClientSocket<T> {
             return Poll::Ready(Ok(None));
         }
         let backlog = self.backlog.get_or_insert_default();
-        if backlog.is_copying() || self.exchange.is_asked_to_unpin() && backlog.has_room() {
-            return backlog.poll_take(cx, &self.exchange, slices).map_ok(Some);
+        if backlog.is_copying() || self.exchange.is_asked_to_unpin() && backlog.has_capacity() {
+            return backlog.poll_copy_from(cx, &self.exchange, slices).map_ok(Some);
         }
-        self.poll_backlog(cx).map_ok(|()| None)
+        self.poll_flush_backlog(cx).map_ok(|()| None)
     }
 
     /// Classifies the body slices of a write, and counts the bytes that hyper copied unexpectedly. Fails for a memory-mapped slice on a TLS
     /// connection, because encryption would read it in user space.
-    fn inspect(&self, slices: &[IoSlice<'_>]) -> io::Result<LongSlices> {
+    fn classify_slices(&self, slices: &[IoSlice<'_>]) -> io::Result<LongSlices> {
         let mut found = LongSlices::default();
         let counters = self.exchange.counters();
-        for slice in slices.iter().filter(|slice| slice.len() > LONGEST_FRAMING_BYTES) {
+        for slice in slices.iter().filter(|slice| slice.len() > MAX_FRAMING_BYTES) {
             let storage = &self.exchange.node().storage;
             let mapped = storage.is_mapped(slice);
             if mapped && self.exchange.is_encrypted() {
                 bump(&counters.mapped_bytes_refused, slice.len() as u64);
                 return Err(io::Error::other("mapped bytes must not be encrypted in place"));
             }
-            let is_uncopied = self.exchange.way().is_some_and(|way| way != ReadPath::Pread);
+            let is_uncopied = self.exchange.read_path().is_some_and(|way| way != ReadPath::Pread);
             let framed = !mapped && storage.is_in_frame(slice);
             if is_uncopied && !mapped && !framed {
                 bump(&counters.flattened_bytes, slice.len() as u64);
@@ -291,7 +293,7 @@ impl<T: Transport> ClientSocket<T> {
 
 /// Clears tokio's write readiness if the send buffer is full, so that [`TcpStream::poll_write_ready`] waits. Needed when the socket filled
 /// up without tokio seeing `WouldBlock`.
-fn wait_if_full(tcp: &TcpStream) {
+fn clear_ready_if_full(tcp: &TcpStream) {
     let full = tcp.try_io(Interest::WRITABLE, || {
         let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
         match poll(&mut socket, Some(&Timespec::default()))? {
@@ -304,7 +306,7 @@ fn wait_if_full(tcp: &TcpStream) {
     }
 }
 
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
@@ -330,7 +332,7 @@ impl<T: Transport> Write for ClientSocket<T> {
         this.ack = AckState::Sent;
         this.exchange.parking.set_starved(false);
         if (this.backlog.is_some() || this.exchange.is_asked_to_unpin())
-            && let Some(taken) = ready!(this.poll_take(cx, slices))?
+            && let Some(taken) = ready!(this.poll_copy_to_backlog(cx, slices))?
         {
             return Poll::Ready(Ok(taken));
         }
@@ -338,12 +340,12 @@ impl<T: Transport> Write for ClientSocket<T> {
         let slices = match &mut this.pace {
             // The part that another thread sends was handled above.
             Some(pace) if this.reading.is_none() => {
-                part = [IoSlice::new(&[]); pace::SLICES];
-                ready!(pace.poll_part(cx, &this.exchange, slices, &mut part))
+                part = [IoSlice::new(&[]); pace::MAX_WRITE_SLICES];
+                ready!(pace.poll_allowed_slices(cx, &this.exchange, slices, &mut part))
             }
             _ => slices,
         };
-        let long = this.inspect(slices)?;
+        let long = this.classify_slices(slices)?;
         let is_stored = long.are_stored && this.pace.is_none();
         this.cork.before_send(this.io.inner().tcp(), is_stored, this.exchange.body_len());
         let started = this.exchange.is_measured().then(Instant::now);
@@ -352,26 +354,26 @@ impl<T: Transport> Write for ClientSocket<T> {
             .map_or(0, |started| u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
         match &result {
             Poll::Ready(Ok(bytes)) => {
-                this.exchange.sent(*bytes, cost_ns);
+                this.exchange.on_sent(*bytes, cost_ns);
                 this.unconfirmed_bytes += *bytes as u64;
                 if long.are_framed
                     && let Some(tcp) = this.io.inner().bare()
                     && *bytes < slices.iter().map(|slice| slice.len()).sum()
                 {
                     // Otherwise the next call would put pages into a pipe only to learn that.
-                    wait_if_full(tcp);
+                    clear_ready_if_full(tcp);
                 }
                 if this.is_http2 {
                     // Its flushes are rare, and progress must keep the connection open.
-                    this.exchange.flushed();
+                    this.exchange.on_flushed();
                 }
                 if this.pace.is_some() {
-                    pace::count(&this.exchange, *bytes);
+                    pace::count_sent(&this.exchange, *bytes);
                 }
             }
             Poll::Ready(Err(error)) => tracing::debug!(%error, "a connection refused bytes"),
             Poll::Pending if this.reading.is_some() => {}
-            Poll::Pending => this.exchange.refused(),
+            Poll::Pending => this.exchange.on_write_blocked(),
         }
         result
     }
@@ -383,31 +385,31 @@ impl<T: Transport> Write for ClientSocket<T> {
         }
         if this.exchange.is_asked_to_unpin() {
             // hyper's queue is empty now. It polls the body when the task runs again.
-            this.exchange.unpinned();
+            this.exchange.clear_unpin_request();
             cx.waker().wake_by_ref();
         }
         if this.backlog.is_some() {
-            ready!(this.poll_backlog(cx))?;
+            ready!(this.poll_flush_backlog(cx))?;
         }
-        if this.exchange.interim.waits() {
+        if this.exchange.interim.has_pending() {
             let io = &mut this.io;
             let written =
                 this.exchange.interim.write(|bytes| Pin::new(&mut *io).poll_write(cx, bytes));
             if written?.is_pending() {
-                this.exchange.refused();
+                this.exchange.on_write_blocked();
                 return Poll::Pending;
             }
         }
-        if this.poll_records(cx)?.is_pending() {
+        if this.poll_flush_tls(cx)?.is_pending() {
             // A connection that parked now would take its buffers back at once, without ever yielding.
             this.exchange.parking.set_starved(false);
-            this.exchange.refused();
+            this.exchange.on_write_blocked();
             return Poll::Pending;
         }
         if this.cork.is_on() && !this.exchange.has_more_to_send() {
             this.cork.release(this.io.inner().tcp());
         }
-        this.exchange.flushed();
+        this.exchange.on_flushed();
         if this.exchange.node().is_draining()
             && this.exchange.phase() == Phase::Idle
             && !this.is_acknowledged()
@@ -423,7 +425,7 @@ impl<T: Transport> Write for ClientSocket<T> {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.exchange.phase() != Phase::Lingering {
-            ready!(this.poll_backlog(cx))?;
+            ready!(this.poll_flush_backlog(cx))?;
             if this.exchange.node().is_draining() && this.is_acknowledged() {
                 // The node need not wait for the alert that ends TLS, which a client that is gone never acknowledges.
                 this.unconfirmed_bytes = 0;
@@ -432,7 +434,7 @@ impl<T: Transport> Write for ClientSocket<T> {
             if std::mem::take(&mut this.resets_on_close) {
                 set_reset_on_close(this.io.inner().tcp().as_fd(), false);
             }
-            if !this.exchange.lingers() {
+            if !this.exchange.should_linger() {
                 return Poll::Ready(Ok(()));
             }
             // From here the sweep's limit runs; bytes that arrive do not prolong it.
@@ -459,15 +461,15 @@ impl<T: Transport> Read for ClientSocket<T> {
         let result = if this.early.is_empty() {
             Pin::new(&mut this.io).poll_read(cx, buffer)
         } else {
-            this.read_early(buffer);
+            this.read_buffered(buffer);
             Poll::Ready(Ok(()))
         };
         this.exchange.parking.set_starved(result.is_pending());
         if let Poll::Ready(Ok(())) = result {
-            this.ack.received();
-            this.exchange.received();
+            this.ack.on_received();
+            this.exchange.on_received();
         } else if result.is_pending() && !this.is_http2 {
-            this.ack.starved(this.exchange.phase(), this.io.inner().tcp());
+            this.ack.on_read_blocked(this.exchange.phase(), this.io.inner().tcp());
         }
         result
     }
@@ -478,14 +480,14 @@ impl<T: Transport> Drop for ClientSocket<T> {
         let node = self.exchange.node();
         let socket = self.io.inner().tcp().as_fd();
         // A client that does not read leaves megabytes in the kernel; a reset gives them back at once.
-        if matches!(self.exchange.cut(), Some(CutReason::Stalled | CutReason::Revoked)) {
+        if matches!(self.exchange.cut_reason(), Some(CutReason::Stalled | CutReason::Revoked)) {
             set_reset_on_close(socket, true);
             return;
         }
         let is_watched = if node.is_draining() {
             self.unconfirmed_bytes > 0
         } else {
-            self.unconfirmed_bytes > SHORT_CONNECTION_BYTES && node.deliveries.has_room()
+            self.unconfirmed_bytes > SHORT_CONNECTION_BYTES && node.deliveries.has_capacity()
         };
         if is_watched && !self.resets_on_close {
             node.deliveries.add(socket);

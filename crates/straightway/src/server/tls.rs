@@ -21,7 +21,7 @@ use crate::config::pem;
 use crate::config::settings::TlsPaths;
 
 /// The name of HTTP/2 in a handshake (ALPN, RFC 7301).
-pub(super) const HTTP2: &[u8] = b"h2";
+pub(super) const ALPN_HTTP2: &[u8] = b"h2";
 
 /// Why TLS could not be set up.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ struct Files {
 }
 
 impl Files {
-    fn of(paths: &TlsPaths) -> Self {
+    fn from_paths(paths: &TlsPaths) -> Self {
         let seen = |path: &Path| -> Option<[u8; 32]> {
             // A pipe can be read only once.
             let content = path.is_file().then(|| std::fs::read(path))?.ok()?;
@@ -98,7 +98,7 @@ impl LoadedCertificate {
     /// Reads certificate and key, and checks that they belong together.
     pub(crate) fn read(paths: &TlsPaths) -> Result<Self, TlsError> {
         // Looked at first: a change after this moment is noticed later.
-        let files = Files::of(paths);
+        let files = Files::from_paths(paths);
         Ok(Self(Arc::new(read(paths)?), files))
     }
 }
@@ -120,15 +120,15 @@ impl RenewableCertificate {
     }
 
     /// Reloads the certificate and key files, even if they have not changed.
-    pub(crate) fn renew(&self) -> Result<(), TlsError> {
+    pub(crate) fn reload(&self) -> Result<(), TlsError> {
         let paths = self.files.lock().paths.clone();
         LoadedCertificate::read(&paths).map(|renewed| self.replace(renewed))
     }
 
     /// Reloads the certificate if its files have changed. Returns `None` if they are unchanged.
-    pub(crate) fn follow(&self) -> Option<Result<(), TlsError>> {
+    pub(crate) fn reload_if_changed(&self) -> Option<Result<(), TlsError>> {
         let known = self.files.lock().clone();
-        let files = Files::of(&known.paths);
+        let files = Files::from_paths(&known.paths);
         if files == known {
             return None;
         }
@@ -145,7 +145,7 @@ impl RenewableCertificate {
             .map_err(TlsError::Pair)?
             .with_no_client_auth()
             .with_cert_resolver(self.clone());
-        let protocols = [HTTP2, b"http/1.1"].into_iter().skip(usize::from(http1_only));
+        let protocols = [ALPN_HTTP2, b"http/1.1"].into_iter().skip(usize::from(http1_only));
         config.alpn_protocols = protocols.map(<[u8]>::to_vec).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
@@ -231,8 +231,12 @@ mod tests {
             ("an issuer that expires first", chain.as_str(), RENEWED_KEY, Some(true), issuer),
         ] {
             mount(volume, cert, key);
-            assert_eq!(certificate.follow().map(|read| read.is_ok()), is_taken, "{what}");
-            assert!(certificate.follow().is_none(), "{what} is reported once");
+            assert_eq!(
+                certificate.reload_if_changed().map(|read| read.is_ok()),
+                is_taken,
+                "{what}"
+            );
+            assert!(certificate.reload_if_changed().is_none(), "{what} is reported once");
             assert_eq!(served.expires_s(), Some(expires_s), "{what}");
         }
     }

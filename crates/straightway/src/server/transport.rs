@@ -69,7 +69,10 @@ impl Transport for Box<TlsStream<TcpStream>> {
 
 /// Splits `slices` into chunks of at most [`COPY_STEP_BYTES`], and passes the first [`MAX_STEPS`] chunks to `write`. rustls copies each
 /// slice separately, so this keeps its copies short.
-pub(super) fn in_steps<R>(slices: &[IoSlice<'_>], write: impl FnOnce(&[IoSlice<'_>]) -> R) -> R {
+pub(super) fn write_in_chunks<R>(
+    slices: &[IoSlice<'_>],
+    write: impl FnOnce(&[IoSlice<'_>]) -> R,
+) -> R {
     if slices.len() <= MAX_STEPS && slices.iter().all(|slice| slice.len() <= COPY_STEP_BYTES) {
         return write(slices);
     }
@@ -99,7 +102,7 @@ mod tests {
             let parts: Vec<_> = lens.iter().map(|len| random_bytes(*len as u64, *len)).collect();
             let slices: Vec<_> = parts.iter().map(|part| IoSlice::new(part)).collect();
             let steps: Vec<_> =
-                in_steps(&slices, |steps| steps.iter().map(|step| step.to_vec()).collect());
+                write_in_chunks(&slices, |steps| steps.iter().map(|step| step.to_vec()).collect());
             assert!(steps.iter().all(|step| step.len() <= COPY_STEP_BYTES));
             assert!(steps.concat() == parts.concat()[..taken], "{lens:?}");
         }

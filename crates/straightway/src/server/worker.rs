@@ -126,9 +126,9 @@ async fn run(
     }
     pool.wake_all();
     let finished = async {
-        pool.finished().await;
+        pool.wait_until_empty().await;
         // Stores are tasks of this thread, and go on after their clients have the last byte.
-        if let Some(proxy) = pool.node.proxied() {
+        if let Some(proxy) = pool.node.proxy() {
             proxy.stores_finished().await;
         }
     };
@@ -150,7 +150,7 @@ async fn run(
 async fn sweep(pool: Arc<WorkerConnections>) {
     let started = Instant::now();
     loop {
-        pool.node.storage.watch().tick();
+        pool.node.storage.disk_watch().tick();
         // The limits may have changed.
         let limits = pool.node.limits();
         let shortest = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
@@ -159,9 +159,9 @@ async fn sweep(pool: Arc<WorkerConnections>) {
         let now_ms =
             u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1);
         pool.clock_ms.store(now_ms, Ordering::Relaxed);
-        pool.node.shard(pool.index).top.tick(now_ms);
+        pool.node.thread_counters(pool.index).top.tick(now_ms);
         for exchange in pool.open.lock().values() {
-            exchange.check(now_ms, period_ms);
+            exchange.check_timeouts(now_ms, period_ms);
         }
         tokio::time::sleep_until(straightway_cluster::timer::next_check(period)).await;
     }
@@ -186,7 +186,7 @@ fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
         Exchange::new(pool.node.clone(), pool.index, pool.clock_ms.clone(), is_encrypted, peer);
     let exchange = Arc::new(exchange.with_s3(is_s3));
     let registration =
-        ConnectionRegistration::of_connection(pool.clone(), exchange.clone(), permit);
+        ConnectionRegistration::for_connection(pool.clone(), exchange.clone(), permit);
     tokio::spawn(async move {
         drive(&registration.pool, stream, exchange).await;
         drop(registration);
@@ -200,7 +200,7 @@ async fn drive(pool: &Arc<WorkerConnections>, stream: TcpStream, exchange: Arc<E
     };
     // Boxed, so that the task does not keep the handshake's state.
     let Some(stream) = Box::pin(handshake(acceptor, stream, &exchange)).await else { return };
-    if stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2) {
+    if stream.get_ref().1.alpn_protocol() == Some(tls::ALPN_HTTP2) {
         Box::pin(http2::serve(pool, ClientSocket::new(stream, exchange.clone()), exchange)).await;
     } else {
         connection::serve(pool, stream, &exchange).await;

@@ -16,9 +16,9 @@ const MAX_LABELS: usize = 3;
 const COMMIT_DIGITS: usize = 40;
 /// The catalogue rows of an artifact type are cached only if it has at least this many versions. Smaller listings are rebuilt for each
 /// request.
-const MIN_SHARED_VERSIONS: usize = 2000;
+const MIN_VERSIONS_TO_CACHE: usize = 2000;
 /// Maximum time for which catalogue rows are cached. Pulls and evictions do not invalidate the rows, so they can take this long to appear.
-const SHARED_FOR: Duration = Duration::from_mins(1);
+const ROW_CACHE_TTL: Duration = Duration::from_mins(1);
 
 /// The cached catalogue rows for each artifact type. The `u64` is the artifact ledger's change counter when the rows were built. The rows
 /// are valid only while the counter has that value.
@@ -53,7 +53,7 @@ pub(crate) struct NameRow {
 
 impl SharedRows {
     /// Waits for earlier listings to finish, and acquires the listing lock.
-    pub(crate) async fn turn(&self) -> ListingTurn {
+    pub(crate) async fn lock(&self) -> ListingTurn {
         ListingTurn(self.0.clone().lock_owned().await)
     }
 }
@@ -67,28 +67,28 @@ impl ListingTurn {
         kept: &KeptVersions,
     ) -> Result<Arc<[NameRow]>, InventoryError> {
         let change = kept.last_change();
-        if let Some(rows) = self.shared(kind.about().name, change) {
+        if let Some(rows) = self.cached_rows(kind.about().name, change) {
             return Ok(rows);
         }
         let rows: Arc<[NameRow]> = rows_of(inventory, kind, kept)?.into();
         if !inventory.lacks_member() {
-            self.share(kind.about().name, change, &rows);
+            self.cache_rows(kind.about().name, change, &rows);
         }
         Ok(rows)
     }
 
-    fn shared(&self, kind: &str, change: u64) -> Option<Arc<[NameRow]>> {
+    fn cached_rows(&self, kind: &str, change: u64) -> Option<Arc<[NameRow]>> {
         let (made_at, rows) = self.0.get(kind)?;
         (*made_at == change).then(|| rows.clone())
     }
 
-    fn share(&mut self, kind: &'static str, change: u64, rows: &Arc<[NameRow]>) {
-        let is_large = rows.iter().map(|row| row.versions).sum::<usize>() >= MIN_SHARED_VERSIONS;
+    fn cache_rows(&mut self, kind: &'static str, change: u64, rows: &Arc<[NameRow]>) {
+        let is_large = rows.iter().map(|row| row.versions).sum::<usize>() >= MIN_VERSIONS_TO_CACHE;
         // Rows that replace others end with their timer.
         if is_large && self.0.insert(kind, (change, rows.clone())).is_none() {
             let by_kind = OwnedMutexGuard::mutex(&self.0).clone();
             tokio::spawn(async move {
-                tokio::time::sleep(SHARED_FOR).await;
+                tokio::time::sleep(ROW_CACHE_TTL).await;
                 by_kind.lock().await.remove(kind);
             });
         }
@@ -125,7 +125,7 @@ fn rows_of(
 impl NameRow {
     /// Whether any version in this row matches the lower-case `search`. It must be a substring of the artifact's name, or exactly the name
     /// with its version.
-    pub(crate) fn is_found_by(&self, search: &str) -> bool {
+    pub(crate) fn matches_search(&self, search: &str) -> bool {
         self.spellings.iter().any(|(name, versioned)| name.contains(search) || versioned == search)
     }
 
@@ -146,15 +146,15 @@ impl NameRow {
         }
         let default = artifact.name.kind.default_version();
         let names = artifact.pointers.iter().chain(&artifact.revision);
-        self.labels.extend(names.max_by_key(|label| rank(label, default)).cloned());
-        self.labels.sort_by_key(|label| Reverse(rank(label, default)));
+        self.labels.extend(names.max_by_key(|label| label_sort_key(label, default)).cloned());
+        self.labels.sort_by_key(|label| Reverse(label_sort_key(label, default)));
         self.labels.truncate(MAX_LABELS);
     }
 }
 
 /// Returns the sort key for a version label. The default tag ranks highest, and commit hashes and digests lowest. Other labels compare by
 /// the numbers in them, so `v1.10` ranks above `v1.9`.
-fn rank(label: &str, default: Option<&str>) -> (bool, bool, Vec<u64>) {
+fn label_sort_key(label: &str, default: Option<&str>) -> (bool, bool, Vec<u64>) {
     let digits = label.split(|char: char| !char.is_ascii_digit());
     let numbers = digits.filter_map(|digits| digits.parse().ok()).collect();
     (Some(label) == default, label.len() < COMMIT_DIGITS, numbers)
@@ -167,17 +167,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_large_kinds_are_shared_until_a_change_or_the_end_of_their_time() {
         let catalogue = SharedRows::default();
-        let mut turn = catalogue.turn().await;
-        for (kind, versions) in [("docker", MIN_SHARED_VERSIONS - 1), ("npm", MIN_SHARED_VERSIONS)]
+        let mut turn = catalogue.lock().await;
+        for (kind, versions) in
+            [("docker", MIN_VERSIONS_TO_CACHE - 1), ("npm", MIN_VERSIONS_TO_CACHE)]
         {
             let rows: Arc<[NameRow]> = vec![NameRow { versions, ..NameRow::default() }].into();
-            turn.share(kind, 7, &rows);
+            turn.cache_rows(kind, 7, &rows);
         }
-        assert!(turn.shared("docker", 7).is_none());
-        assert!(turn.shared("npm", 7).is_some());
-        assert!(turn.shared("npm", 8).is_none());
+        assert!(turn.cached_rows("docker", 7).is_none());
+        assert!(turn.cached_rows("npm", 7).is_some());
+        assert!(turn.cached_rows("npm", 8).is_none());
         drop(turn);
-        tokio::time::sleep(SHARED_FOR * 2).await;
-        assert!(catalogue.turn().await.shared("npm", 7).is_none());
+        tokio::time::sleep(ROW_CACHE_TTL * 2).await;
+        assert!(catalogue.lock().await.cached_rows("npm", 7).is_none());
     }
 }

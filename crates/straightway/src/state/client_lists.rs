@@ -33,7 +33,7 @@ impl ClientLists {
     }
 
     /// Whether the node-wide list lets `client` access uploaded objects. An empty list allows every client.
-    pub(crate) fn admit(&self, client: Option<IpAddr>) -> bool {
+    pub(crate) fn allows(&self, client: Option<IpAddr>) -> bool {
         let list = self.of_node.load();
         list.is_empty()
             || client.is_some_and(|client| list.iter().any(|network| network.contains(client)))

@@ -45,7 +45,7 @@ impl ProtocolTable {
     }
 
     /// The protocols that are enabled for a key.
-    pub(crate) fn of(&self, key: &str) -> EnabledProtocols {
+    pub(crate) fn for_key(&self, key: &str) -> EnabledProtocols {
         let fits = self.manners.iter().find(|(prefix, pattern, _)| {
             key.strip_prefix(prefix).is_some_and(|rest| {
                 pattern.as_ref().is_none_or(|pattern| pattern.fits(rest.as_bytes()))
@@ -68,8 +68,9 @@ mod tests {
         route.path = "/n%20x/".into();
         route.protocol = Some(Protocol::Nx);
         settings.routes.push(route);
-        let of =
-            |settings: &RoutingSettings, key| ProtocolTable::new(settings).expect("some").of(key);
+        let of = |settings: &RoutingSettings, key| {
+            ProtocolTable::new(settings).expect("some").for_key(key)
+        };
         let nx = EnabledProtocols { web: false, protocol: Some(Protocol::Nx) };
         assert_eq!(of(&settings, "n x/1"), nx);
         assert_eq!(of(&settings, "n"), EnabledProtocols::default());

@@ -5,9 +5,9 @@ use parking_lot::Mutex;
 use straightway_cache::CacheStats;
 
 /// A cache problem, such as an I/O error, is reported as recent until it has not recurred for this long.
-const RECENT: Duration = Duration::from_mins(15);
+const RECENT_WINDOW: Duration = Duration::from_mins(15);
 
-/// Counts of recent cache problems. Each count resets once its problem has not occurred for [`RECENT`].
+/// Counts of recent cache problems. Each count resets once its problem has not occurred for [`RECENT_WINDOW`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TroubleCounts {
     pub(crate) io_errors: u64,
@@ -15,14 +15,14 @@ pub(crate) struct TroubleCounts {
     pub(crate) index_evictions: u64,
 }
 
-/// Tracks when the cache's error counters last increased. The counters are sampled by [`Self::note`], which the metrics history calls every
-/// few seconds.
+/// Tracks when the cache's error counters last increased. The counters are sampled by [`Self::sample`], which the metrics history calls
+/// every few seconds.
 #[derive(Debug, Default)]
 pub(crate) struct RecentTroubles(Mutex<[Followed; 3]>);
 
 #[derive(Debug, Default)]
 struct Followed {
-    /// The counter's value after the last error-free period of length [`RECENT`]. The number of recent errors is `latest - quiet`.
+    /// The counter's value after the last error-free period of length [`RECENT_WINDOW`]. The number of recent errors is `latest - quiet`.
     quiet: u64,
     latest: u64,
     /// The node's uptime when the counter last grew.
@@ -31,20 +31,20 @@ struct Followed {
 
 impl RecentTroubles {
     /// Samples the error counters in `cache` at the time `uptime`. Returns how much each has increased since it was last stable for
-    /// [`RECENT`].
-    pub(crate) fn note(&self, cache: &CacheStats, uptime: Duration) -> TroubleCounts {
+    /// [`RECENT_WINDOW`].
+    pub(crate) fn sample(&self, cache: &CacheStats, uptime: Duration) -> TroubleCounts {
         let [io_errors, damaged, index_evictions] = &mut *self.0.lock();
         TroubleCounts {
-            io_errors: io_errors.note(cache.io_errors, uptime),
-            damaged: damaged.note(cache.checksum_failures, uptime),
-            index_evictions: index_evictions.note(cache.index_evictions, uptime),
+            io_errors: io_errors.sample(cache.io_errors, uptime),
+            damaged: damaged.sample(cache.checksum_failures, uptime),
+            index_evictions: index_evictions.sample(cache.index_evictions, uptime),
         }
     }
 }
 
 impl Followed {
-    fn note(&mut self, count: u64, uptime: Duration) -> u64 {
-        if uptime >= self.grown + RECENT {
+    fn sample(&mut self, count: u64, uptime: Duration) -> u64 {
+        if uptime >= self.grown + RECENT_WINDOW {
             self.quiet = self.latest;
         }
         if count > self.latest {
@@ -65,7 +65,7 @@ mod tests {
         for (minutes, count, recent) in
             [(0, 0, 0), (20, 2, 2), (30, 3, 3), (44, 3, 3), (45, 3, 0), (99, 4, 1)]
         {
-            assert_eq!(followed.note(count, Duration::from_mins(minutes)), recent, "{minutes}");
+            assert_eq!(followed.sample(count, Duration::from_mins(minutes)), recent, "{minutes}");
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::config::groups::AccessSettings;
 use crate::config::sources::ConfigSources;
 
 /// Maximum number of reload requests queued behind the running reload.
-const WAITING: usize = 8;
+const MAX_QUEUED_RELOADS: usize = 8;
 
 /// The result of a successful reload. Settings are named as in the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ impl ReloadHandle {
     pub(crate) fn new(
         sources: Option<ConfigSources>,
     ) -> (Self, mpsc::Receiver<oneshot::Sender<ReloadOutcome>>) {
-        let (sender, requests) = mpsc::channel(WAITING);
+        let (sender, requests) = mpsc::channel(MAX_QUEUED_RELOADS);
         (Self { sender, sources: sources.map(Mutex::new).map(Arc::new) }, requests)
     }
 
@@ -77,11 +77,11 @@ impl ReloadHandle {
             tokens: read.unwrap_or_default(),
             ..AccessSettings::default()
         });
-        tokens.exist() && tokens.judge(headers, GuardedAction::Manage).is_ok()
+        tokens.has_any() && tokens.authorize(headers, GuardedAction::Manage).is_ok()
     }
 
     /// Requests a reload of the settings, and waits for the result.
-    pub(crate) async fn ask(&self) -> ReloadOutcome {
+    pub(crate) async fn request_reload(&self) -> ReloadOutcome {
         let (answer, answered) = oneshot::channel();
         self.sender.try_send(answer).map_err(|_| ReloadError::Busy)?;
         answered.await.unwrap_or(Err(ReloadError::Busy))

@@ -18,7 +18,7 @@ impl ConnectionSlots {
     }
 
     /// Waits until the node is below its connection limit, and returns a permit for one connection.
-    pub(crate) async fn free(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
         self.permits.clone().acquire_owned().await.ok()
     }
 
@@ -61,19 +61,19 @@ mod tests {
         let slots = ConnectionSlots::new(3);
         let mut open = Vec::new();
         for _ in 0..3 {
-            open.push(slots.free().await.expect("free"));
+            open.push(slots.acquire().await.expect("free"));
         }
         slots.set_limit(1);
         // The task that waits for the surplus stands in the queue first.
         tokio::task::yield_now().await;
         drop(open.pop());
         drop(open.pop());
-        let waiting = slots.free();
+        let waiting = slots.acquire();
         tokio::pin!(waiting);
         assert!(futures_util::poll!(&mut waiting).is_pending(), "one is open, and one is allowed");
         drop(open.pop());
         let last = waiting.await;
         slots.set_limit(2);
-        assert!(slots.free().await.is_some() && last.is_some());
+        assert!(slots.acquire().await.is_some() && last.is_some());
     }
 }

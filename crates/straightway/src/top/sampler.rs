@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use straightway_proxy::bump;
 
 /// Every request is sampled as long as the thread handles at most this many requests per second.
-const EXACT_RATE: u64 = 64;
+const MAX_FULL_SAMPLING_RATE: u64 = 64;
 /// Each time this many requests are sampled within one period, the sampling probability is halved immediately. Normally it is adjusted only
 /// at the end of a period, which is too late for a traffic spike.
-const BURST: u64 = 256;
+const SAMPLES_PER_HALVING: u64 = 256;
 /// The maximum of `Sampler::level`. At least one request in `1 << MAX_LEVEL` (128) is sampled on average.
 const MAX_LEVEL: u32 = 7;
 /// Bodies smaller than `1 << SMALL_BODY_BITS` bytes (64 KiB) get the base sampling probability. From there, it doubles with each doubling
@@ -28,7 +28,7 @@ pub(super) struct Sampler {
     /// The state of a linear congruential random generator. Sampling every Nth request instead would miss URLs that clients request in a
     /// fixed order.
     random: AtomicU64,
-    /// The number of requests sampled in the current period, modulo [`BURST`].
+    /// The number of requests sampled in the current period, modulo [`SAMPLES_PER_HALVING`].
     samples: AtomicU64,
     /// The sum of the weights of this period's samples, which estimates the number of requests.
     requests: AtomicU64,
@@ -38,7 +38,7 @@ impl Sampler {
     /// Decides whether to sample a request. Returns the number of requests that the sample represents, or `None` to skip it. `len` is the
     /// body's length, if known.
     #[inline]
-    pub(super) fn weight(&self, len: Option<u64>, is_miss: bool) -> Option<u64> {
+    pub(super) fn sample_weight(&self, len: Option<u64>, is_miss: bool) -> Option<u64> {
         let mut level = self.level.load(Ordering::Relaxed);
         if level > 0 {
             let size = len.unwrap_or(u64::MAX) >> SMALL_BODY_BITS;
@@ -59,7 +59,7 @@ impl Sampler {
     /// Ends the sampling period, and sets the next period's probability from the observed request rate.
     pub(super) fn end_period(&self, lasted_ms: u64) {
         let rate = self.requests.swap(0, Ordering::Relaxed) * 1000 / lasted_ms.max(1);
-        let level = rate.div_ceil(EXACT_RATE).next_power_of_two().ilog2();
+        let level = rate.div_ceil(MAX_FULL_SAMPLING_RATE).next_power_of_two().ilog2();
         self.level.store(level.min(MAX_LEVEL), Ordering::Relaxed);
         self.samples.store(0, Ordering::Relaxed);
     }
@@ -67,8 +67,8 @@ impl Sampler {
     fn count_sample(&self, weight: u64) {
         bump(&self.requests, weight);
         let samples = self.samples.load(Ordering::Relaxed) + 1;
-        self.samples.store(samples % BURST, Ordering::Relaxed);
-        if samples == BURST {
+        self.samples.store(samples % SAMPLES_PER_HALVING, Ordering::Relaxed);
+        if samples == SAMPLES_PER_HALVING {
             let level = self.level.load(Ordering::Relaxed) + 1;
             self.level.store(level.min(MAX_LEVEL), Ordering::Relaxed);
         }
@@ -84,16 +84,17 @@ mod tests {
     #[test]
     fn a_quiet_thread_counts_every_request_also_after_a_load() {
         let sampler = Sampler::default();
-        let all_count = |requests| (0..requests).all(|_| sampler.weight(SMALL, false) == Some(1));
+        let all_count =
+            |requests| (0..requests).all(|_| sampler.sample_weight(SMALL, false) == Some(1));
         for _ in 0..3 {
-            assert!(all_count(EXACT_RATE));
+            assert!(all_count(MAX_FULL_SAMPLING_RATE));
             sampler.end_period(1000);
         }
-        assert!(all_count(BURST));
+        assert!(all_count(SAMPLES_PER_HALVING));
         assert!(!all_count(1));
         sampler.end_period(1000);
         sampler.end_period(1000);
-        assert!(all_count(BURST));
+        assert!(all_count(SAMPLES_PER_HALVING));
     }
 
     #[test]
@@ -102,7 +103,7 @@ mod tests {
         let mut samples = 0;
         let mut sums = [0_u64; 4];
         for request in 1..=600_000 {
-            if let Some(weight) = sampler.weight(SMALL, false) {
+            if let Some(weight) = sampler.sample_weight(SMALL, false) {
                 samples += 1;
                 sums[request % 4] += weight;
             }
@@ -113,8 +114,8 @@ mod tests {
         assert!(samples < 7000, "{samples}");
         assert!(sums.iter().all(|sum| sum.abs_diff(150_000) < 15_000), "{sums:?}");
         for len in [Some(4 << 20), Some(u64::MAX), None] {
-            assert!((0..100).all(|_| sampler.weight(len, false) == Some(1)), "{len:?}");
+            assert!((0..100).all(|_| sampler.sample_weight(len, false) == Some(1)), "{len:?}");
         }
-        assert_eq!((0..1000).find_map(|_| sampler.weight(SMALL, true)), Some(16));
+        assert_eq!((0..1000).find_map(|_| sampler.sample_weight(SMALL, true)), Some(16));
     }
 }

@@ -1,16 +1,18 @@
 //! A table of bounded size that finds the heavy hitters of a sliding window: by requests, by bytes and by misses.
 //!
 //! It is the algorithm of Misra and Gries, with weights. Each entry has a score for each measure. When the table is full, all scores are
-//! lowered until at most [`KEPT`] of each measure are left, and entries without any are dropped. So an item loses at most one part in
-//! `KEPT` of the measure's total. The counts that are shown are those since the item entered, so they are never too high.
+//! lowered until at most [`RETAINED_PER_METRIC`] of each measure are left, and entries without any are dropped. So an item loses at most
+//! one part in `RETAINED_PER_METRIC` of the measure's total. The counts that are shown are those since the item entered, so they are never
+//! too high.
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 /// Number of time buckets in the sliding window. The newest bucket is still filling.
-pub(super) const STEPS: usize = 12;
+pub(super) const WINDOW_BUCKETS: usize = 12;
 /// When the full table is pruned, up to this many top entries are retained for each metric (requests, bytes and misses).
-pub(crate) const KEPT: usize = 100;
-/// Maximum number of entries in the table. Well above the `3 * KEPT` entries that can survive pruning, so that pruning is rare.
+pub(crate) const RETAINED_PER_METRIC: usize = 100;
+/// Maximum number of entries in the table. Well above the `3 * RETAINED_PER_METRIC` entries that can survive pruning, so that pruning is
+/// rare.
 const CAPACITY: usize = 450;
 
 /// The requests, sent bytes and misses of one URL.
@@ -32,7 +34,7 @@ pub(super) struct Sketch<T> {
 #[derive(Debug)]
 struct Entry<T> {
     item: T,
-    steps: [UrlCounts; STEPS],
+    steps: [UrlCounts; WINDOW_BUCKETS],
     score: UrlCounts,
 }
 
@@ -71,7 +73,7 @@ impl<T> Sketch<T> {
         if self.entries.len() >= CAPACITY {
             self.prune();
         }
-        let mut steps = [UrlCounts::default(); STEPS];
+        let mut steps = [UrlCounts::default(); WINDOW_BUCKETS];
         steps[self.step] = counts;
         self.entries.insert(hash, Box::new(Entry { item: item(), steps, score: counts }));
     }
@@ -83,7 +85,7 @@ impl<T> Sketch<T> {
 
     /// Advances the sliding window by one time bucket, discarding the oldest bucket.
     pub(super) fn advance(&mut self) {
-        self.step = (self.step + 1) % STEPS;
+        self.step = (self.step + 1) % WINDOW_BUCKETS;
         self.entries.retain(|_, entry| {
             entry.steps[self.step] = UrlCounts::default();
             // Otherwise an item that was heavy long ago would keep its place.
@@ -103,7 +105,7 @@ impl<T> Sketch<T> {
         let first_dropped = |measure: fn(&UrlCounts) -> u64| {
             let mut scores: Vec<u64> =
                 self.entries.values().map(|entry| measure(&entry.score)).collect();
-            *scores.select_nth_unstable_by(KEPT, |score, other| other.cmp(score)).1
+            *scores.select_nth_unstable_by(RETAINED_PER_METRIC, |score, other| other.cmp(score)).1
         };
         let floor = UrlCounts {
             requests: first_dropped(|score| score.requests),
@@ -167,7 +169,7 @@ mod tests {
             let found: BTreeMap<u64, UrlCounts> =
                 sketch.totals().map(|(item, counts)| (*item, counts)).collect();
             for measure in MEASURES {
-                let slack = truth.values().map(measure).sum::<u64>() / KEPT as u64;
+                let slack = truth.values().map(measure).sum::<u64>() / RETAINED_PER_METRIC as u64;
                 let shown = |item| found.get(item).map_or(0, measure);
                 let mut ranked: Vec<_> = truth.iter().map(|(item, c)| (measure(c), item)).collect();
                 ranked.sort_by_key(|(count, _)| Reverse(*count));
@@ -187,7 +189,7 @@ mod tests {
         sketch.add(1, REQUEST, || ());
         sketch.advance();
         sketch.add(1, REQUEST, || ());
-        (2..STEPS).for_each(|_| sketch.advance());
+        (2..WINDOW_BUCKETS).for_each(|_| sketch.advance());
         for left in [Some(2), Some(1), None] {
             assert_eq!(requests(&sketch), left);
             sketch.advance();

@@ -12,7 +12,7 @@ use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, Warm
 use straightway_proxy::{ClientInfo, ProxyRequest, ProxyResponse};
 
 use crate::client::detail_of;
-use crate::http::command::COMMAND;
+use crate::http::command::COMMAND_HEADER;
 use crate::http::problem::Problem;
 use crate::http::{proxied, warming};
 use crate::state::NodeState;
@@ -39,34 +39,36 @@ impl InProcess {
     ) -> Result<NodeReply, Problem> {
         let faulty = |what| Problem::new(StatusCode::BAD_REQUEST, format!("the {what} is faulty"));
         let no_route = || Problem::new(StatusCode::NOT_FOUND, "no route takes this path");
-        let proxy = self.node.proxied().ok_or_else(no_route)?;
-        if let Some(kind) = warming::kind_asked_for(&headers) {
+        let proxy = self.node.proxy().ok_or_else(no_route)?;
+        if let Some(kind) = warming::requested_kind(&headers) {
             let path = warming::mirror_path(proxy, &self.host, kind);
-            return Ok(warming::with_path(path).map(|()| stream::empty().boxed()));
+            return Ok(warming::mirror_path_response(path).map(|()| stream::empty().boxed()));
         }
         let uri: Uri = path.parse().map_err(|_| faulty("path"))?;
         let route = proxy.routes.load().choose(&self.host, uri.path()).ok().flatten().cloned();
         let route =
             route.filter(|route| !route.settings.origins.is_empty()).ok_or_else(no_route)?;
         headers.insert(HOST, self.host.parse().map_err(|_| faulty("host"))?);
-        let next = warming::page_asked_for(&headers);
+        let next = warming::requested_page(&headers);
         if next.is_some() && route.settings.bucket.is_none() {
-            return Ok(warming::with_path(None).map(|()| stream::empty().boxed()));
+            return Ok(warming::mirror_path_response(None).map(|()| stream::empty().boxed()));
         }
-        let is_check = headers.remove(COMMAND).is_some();
+        let is_check = headers.remove(COMMAND_HEADER).is_some();
         let method = if is_check { Method::GET } else { method };
         let is_https = self.node.url.starts_with("https:");
         let client = ClientInfo { is_https, token: self.token.clone(), ..ClientInfo::default() };
         let request = Arc::new(ProxyRequest::new(route, &self.host, method, uri, headers, client));
         if let Some(next) = next {
-            return Ok(Response::new(warming::list(proxy, &request, &next).await?).map(once));
+            return Ok(Response::new(warming::list_bucket(proxy, &request, &next).await?)
+                .map(single_chunk_stream));
         }
         if is_check {
-            return Ok(Response::new(warming::check(&self.node, proxy, &request).await).map(once));
+            return Ok(Response::new(warming::check_cached(&self.node, proxy, &request).await)
+                .map(single_chunk_stream));
         }
         let response = proxy.get(&request, Extensions::new).await;
         let ProxyResponse { head, body, .. } =
-            response.map_err(|error| proxied::problem(&error))?;
+            response.map_err(|error| proxied::problem_from_error(&error))?;
         let node = self.node.clone();
         let path = shown(path);
         let chunks = stream::iter(body.into_delivery()).flatten().then(move |chunk| {
@@ -95,7 +97,7 @@ impl Transport for InProcess {
                 return Err(WarmError::Stopped);
             }
             let answer = self.answer(method, path, headers).await;
-            Ok(answer.unwrap_or_else(|problem| problem.into_response().map(once)))
+            Ok(answer.unwrap_or_else(|problem| problem.into_response().map(single_chunk_stream)))
         })
     }
 
@@ -141,6 +143,6 @@ impl Keeper for InProcess {
     }
 }
 
-fn once(bytes: Bytes) -> stream::BoxStream<'static, Result<Bytes, WarmError>> {
+fn single_chunk_stream(bytes: Bytes) -> stream::BoxStream<'static, Result<Bytes, WarmError>> {
     stream::iter([Ok(bytes)]).boxed()
 }

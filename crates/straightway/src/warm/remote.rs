@@ -14,8 +14,8 @@ use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, Warm
 
 use crate::client::{Client, ClientError, detail_of};
 
-const KEEPS: &str = "/api/keeps";
-const LEASES: &str = "/api/leases";
+const KEEPS_ENDPOINT: &str = "/api/keeps";
+const LEASES_ENDPOINT: &str = "/api/leases";
 /// Maximum size of an admin API response that is read.
 const MAX_ANSWER_BYTES: usize = 128 << 20;
 
@@ -24,7 +24,7 @@ pub(crate) struct HttpTransport(pub(crate) Client);
 
 impl HttpTransport {
     /// Reports to the admin API which model files the user selected, so that a deliberately partial model counts as complete.
-    pub(crate) async fn choose(&self, choice: &ChoiceRequest) -> Result<(), ClientError> {
+    pub(crate) async fn report_choice(&self, choice: &ChoiceRequest) -> Result<(), ClientError> {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let body = Full::from(serde_json::to_vec(choice).unwrap_or_default())
@@ -46,13 +46,13 @@ impl Transport for HttpTransport {
     ) -> BoxFuture<'a, Result<NodeReply, WarmError>> {
         Box::pin(async move {
             let reply = self.0.send(method, path, headers, None).await;
-            let mut reply = reply.map_err(|error| broken(path, error))?;
+            let mut reply = reply.map_err(|error| to_warm_error(path, error))?;
             let mut head = Response::new(());
             *head.status_mut() = reply.status;
             *head.headers_mut() = std::mem::take(&mut reply.headers);
             let chunks = stream::unfold((reply, path.to_owned()), |(mut reply, path)| async move {
                 let chunk = reply.chunk().await?;
-                Some((chunk.map_err(|error| broken(&path, error)), (reply, path)))
+                Some((chunk.map_err(|error| to_warm_error(&path, error)), (reply, path)))
             });
             Ok(head.map(|()| chunks.boxed()))
         })
@@ -74,38 +74,43 @@ impl Transport for HttpTransport {
 impl Keeper for HttpTransport {
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
         let body = serde_json::to_vec(&request).unwrap_or_default();
-        Box::pin(ask(&self.0, Method::POST, KEEPS.to_owned(), Some(body.into())))
+        Box::pin(request_json(&self.0, Method::POST, KEEPS_ENDPOINT.to_owned(), Some(body.into())))
     }
 
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
         let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
         let lock = lock.map(|lock| format!("&lock={}", encoded(lock))).unwrap_or_default();
-        Box::pin(ask(
+        Box::pin(request_json(
             &self.0,
             Method::DELETE,
-            format!("{KEEPS}?name={}{lock}", encoded(name)),
+            format!("{KEEPS_ENDPOINT}?name={}{lock}", encoded(name)),
             None,
         ))
     }
 
     fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>> {
         let body = serde_json::to_vec(&request).unwrap_or_default();
-        Box::pin(ask(&self.0, Method::POST, LEASES.to_owned(), Some(body.into())))
+        Box::pin(request_json(&self.0, Method::POST, LEASES_ENDPOINT.to_owned(), Some(body.into())))
     }
 
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
         Box::pin(
-            ask::<IgnoredAny>(&self.0, Method::DELETE, format!("{LEASES}?lease={lease}"), None)
-                .map(drop),
+            request_json::<IgnoredAny>(
+                &self.0,
+                Method::DELETE,
+                format!("{LEASES_ENDPOINT}?lease={lease}"),
+                None,
+            )
+            .map(drop),
         )
     }
 
     fn all(&self) -> KeepAnswer<'_> {
-        Box::pin(ask(&self.0, Method::GET, KEEPS.to_owned(), None))
+        Box::pin(request_json(&self.0, Method::GET, KEEPS_ENDPOINT.to_owned(), None))
     }
 }
 
-async fn ask<T: DeserializeOwned>(
+async fn request_json<T: DeserializeOwned>(
     admin: &Client,
     method: Method,
     path: String,
@@ -135,7 +140,7 @@ async fn ask<T: DeserializeOwned>(
     answer.map_err(|error| WarmError::NoAdmin(error.into()))
 }
 
-fn broken(path: &str, source: ClientError) -> WarmError {
+fn to_warm_error(path: &str, source: ClientError) -> WarmError {
     match source {
         ClientError::Connect { .. } | ClientError::Tls { .. } => WarmError::NoNode(source.into()),
         source => WarmError::Broken { path: shown(path), source: source.into() },

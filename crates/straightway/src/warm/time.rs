@@ -3,7 +3,7 @@ use straightway_artifacts::warm::KeepTime;
 
 use crate::config::units::{clean, duration};
 
-pub(crate) fn keep_time(text: &str) -> Result<KeepTime, String> {
+pub(crate) fn parse_keep_time(text: &str) -> Result<KeepTime, String> {
     let text = clean(text);
     if text.eq_ignore_ascii_case("forever") {
         return Ok(KeepTime::Forever);
@@ -24,7 +24,7 @@ mod tests {
 
     #[test]
     fn a_time_needs_its_unit() {
-        let read = |text: &str| keep_time(text).ok();
+        let read = |text: &str| parse_keep_time(text).ok();
         assert_eq!(read(" Forever"), Some(KeepTime::Forever));
         assert_eq!(read("1h"), Some(KeepTime::Millis(3_600_000)));
         assert_eq!([read("0"), read("0d")], [Some(KeepTime::Release); 2]);

@@ -5,7 +5,7 @@ mod version;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 
-use super::messages::{AnswerBody, json};
+use super::messages::{AnswerBody, json_response};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -19,8 +19,8 @@ pub(super) async fn answer(
     }
     let query = parts.uri.query().unwrap_or_default();
     if parts.uri.path().ends_with("/version") {
-        json(&version::answer(node, &parts.headers, query).await?)
+        json_response(&version::answer(node, &parts.headers, query).await?)
     } else {
-        json(&names::answer(node, query).await?)
+        json_response(&names::answer(node, query).await?)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::admin::query::{bad, number, parameters, unknown};
+use crate::admin::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::lookup::with_inventory;
 use crate::http::problem::Problem;
 use crate::objects::MissingMember;
@@ -17,7 +17,7 @@ use crate::state::catalogue::NameRow;
 const DEFAULT_LIMIT: usize = 50;
 const MAX_LIMIT: usize = 1000;
 /// How long a catalogue request may wait for earlier catalogue requests to finish.
-const TURN_TIMEOUT: Duration = Duration::from_mins(2);
+const QUEUE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// One page of the response to `/api/catalogue`.
 #[derive(Debug, Default, Serialize)]
@@ -51,16 +51,18 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePag
         match parameter? {
             ("kind", value) => chosen = value,
             ("search", value) => search = value.trim().to_lowercase(),
-            ("sort", value) => order = Order::named(&value)?,
-            (name @ "offset", value) => offset = number(name, &value)?,
-            (name @ "limit", value) => limit = number(name, &value)?.min(MAX_LIMIT),
-            (name, _) => return Err(unknown(name, "kind, search, sort, offset and limit")),
+            ("sort", value) => order = Order::parse(&value)?,
+            (name @ "offset", value) => offset = parse_number(name, &value)?,
+            (name @ "limit", value) => limit = parse_number(name, &value)?.min(MAX_LIMIT),
+            (name, _) => {
+                return Err(unknown_parameter(name, "kind, search, sort, offset and limit"));
+            }
         }
     }
-    if node.proxied().is_none() {
+    if node.proxy().is_none() {
         return Ok(CataloguePage::default());
     }
-    let mut turn = timeout(TURN_TIMEOUT, node.catalogue.turn())
+    let mut turn = timeout(QUEUE_TIMEOUT, node.catalogue.lock())
         .await
         .map_err(|_| Problem::busy("too many requests wait for the catalogue; try again"))?;
     let kept = node.artifacts.keeps.versions();
@@ -73,7 +75,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePag
         let lists = lists.collect::<Result<Vec<_>, _>>()?;
         let mut rows: Vec<&NameRow> = Vec::new();
         for (kind, list) in kinds.iter().zip(&lists) {
-            let found: Vec<_> = list.iter().filter(|row| row.is_found_by(&search)).collect();
+            let found: Vec<_> = list.iter().filter(|row| row.matches_search(&search)).collect();
             catalogue.kinds.insert(kind.about().name, found.len());
             if chosen.is_empty() || chosen == kind.about().name {
                 rows.extend(found);
@@ -90,14 +92,14 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePag
 }
 
 impl Order {
-    fn named(name: &str) -> Result<Self, Problem> {
+    fn parse(name: &str) -> Result<Self, Problem> {
         match name {
             "name" => Ok(Self::Name),
             "size" => Ok(Self::Size),
             "recent" => Ok(Self::Recent),
             "unused" => Ok(Self::Unused),
             "state" => Ok(Self::State),
-            _ => Err(bad("sort is name, size, recent, unused or state")),
+            _ => Err(bad_request("sort is name, size, recent, unused or state")),
         }
     }
 

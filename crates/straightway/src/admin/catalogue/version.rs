@@ -12,15 +12,15 @@ use tokio::time::timeout;
 
 use crate::admin::keeps::member_token;
 use crate::admin::mirrors::url_for;
-use crate::admin::query::{parameters, unknown};
-use crate::artifacts::lookup::nothing_matches;
+use crate::admin::query::{parameters, unknown_parameter};
+use crate::artifacts::lookup::no_match_error;
 use crate::auth::GuardedAction;
 use crate::http::problem::Problem;
 use crate::mirror_list::ListedMirror;
 use crate::state::NodeState;
 
 /// Limits how many model cards are read concurrently.
-static CARDS: Semaphore = Semaphore::const_new(2);
+static CARD_PERMITS: Semaphore = Semaphore::const_new(2);
 /// How long to wait for a model card before answering without it. The member that stores the card may be down.
 const CARD_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -47,23 +47,24 @@ pub(super) async fn answer(
             ("name", value) => typed = value,
             ("route", value) => route = value,
             ("host", value) => host = value,
-            (name, _) => return Err(unknown(name, "name, route and host")),
+            (name, _) => return Err(unknown_parameter(name, "name, route and host")),
         }
     }
     let url = url_for(node, &host)?;
     let name = node.artifacts.required_name(&typed, false)?;
     let (mut found, _) = node.artifacts.find(&name).await?;
     found.retain(|artifact| route.is_empty() || **artifact.route.name() == *route);
-    let artifact = found.pop().ok_or_else(|| nothing_matches(&name))?;
+    let artifact = found.pop().ok_or_else(|| no_match_error(&name))?;
     let mut details = VersionDetails {
         holds: node.artifacts.keeps.versions().hold_summaries(&artifact),
-        mirror: url.and_then(|url| ListedMirror::of(&artifact.route.settings, &node.tokens, &url)),
+        mirror: url
+            .and_then(|url| ListedMirror::from_route(&artifact.route.settings, &node.tokens, &url)),
         card: None,
         card_needs_token: false,
     };
-    let Some(proxy) = node.proxied().filter(|_| name.kind.is_hub()) else { return Ok(details) };
+    let Some(proxy) = node.proxy().filter(|_| name.kind.is_hub()) else { return Ok(details) };
     // An admin could also export the model.
-    let is_admin = node.tokens.judge(headers, GuardedAction::Manage).is_ok();
+    let is_admin = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     if !is_admin && !may_read(node, headers, &artifact) {
         return Ok(VersionDetails { card_needs_token: true, ..details });
     }
@@ -74,7 +75,7 @@ pub(super) async fn answer(
         token: member_token(node, headers),
     };
     let reading = Box::pin(async {
-        let _turn = CARDS.acquire().await;
+        let _turn = CARD_PERMITS.acquire().await;
         ModelCard::read(proxy, &operator, &artifact, is_admin).await
     });
     if let Ok(card) = timeout(CARD_TIMEOUT, reading).await {
@@ -96,12 +97,12 @@ fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
         paths.push(uri.path().to_owned());
         paths.extend(model.route.aliases(&uri));
     }
-    let respelled = node.tokens.private_in_other_case(&paths);
+    let respelled = node.tokens.private_case_variants(&paths);
     paths.extend(respelled);
-    if paths.iter().any(|path| node.tokens.make_private(path)) {
+    if paths.iter().any(|path| node.tokens.is_private(path)) {
         return node
             .tokens
-            .judge_any(headers, paths.iter().map(|path| GuardedAction::Read(path)))
+            .authorize_any(headers, paths.iter().map(|path| GuardedAction::Read(path)))
             .is_ok();
     }
     !paths.is_empty() && settings.allow_clients.is_none()

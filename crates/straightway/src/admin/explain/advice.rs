@@ -6,14 +6,15 @@ use straightway_proxy::{Reason, Route};
 
 const MIB: u64 = 1 << 20;
 /// The recommended cache size, as a multiple of the object's size. The factor leaves room for other objects.
-const SIZE_PER_OBJECT: u64 = 4;
-const FOR_ALL: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
+const CACHE_SIZE_FACTOR: u64 = 4;
+const SHARING_WARNING: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
                        paths that are the same for all users.";
 /// A warning appended to a suggested path pattern, because `/a*` also matches `/account`, which may have personal content.
-const STAR: &str = " Check what else its path takes: the star stands for any text without a slash.";
+const WILDCARD_WARNING: &str =
+    " Check what else its path takes: the star stands for any text without a slash.";
 /// The suggested setting that gives responses a freshness lifetime. `CDN-Cache-Control` overrides `Cache-Control` and `Expires` only for
 /// the node, not for its clients.
-const LIFETIME: &str = "cdn-cache-control = \"max-age=600\"";
+const LIFETIME_SETTING: &str = "cdn-cache-control = \"max-age=600\"";
 
 /// The changes by which an operator can turn a request into a hit.
 #[derive(Debug, Default, Serialize)]
@@ -29,10 +30,10 @@ pub(super) struct Advice {
 }
 
 /// Builds the advice from `finding`, the diagnosis of how the cache treats a request. `path` is the path that the client requested.
-pub(super) fn of(finding: &RequestFinding, route: &Route, path: &str) -> Advice {
+pub(super) fn build(finding: &RequestFinding, route: &Route, path: &str) -> Advice {
     let mut advisor = Advisor { finding, route, path, advice: Advice::default() };
     if finding.is_evicted() {
-        advisor.say(
+        advisor.add_sentence(
             "Enlarge the cache with --size, or protect the file with straightway warm --keep."
                 .to_owned(),
         );
@@ -45,7 +46,7 @@ pub(super) fn of(finding: &RequestFinding, route: &Route, path: &str) -> Advice 
     if let Some(owner) = finding.owner.as_ref().filter(|owner| !owner.has_answered)
         && finding.stored.is_none()
     {
-        advisor.say(format!("Run explain on the member {}.", owner.name));
+        advisor.add_sentence(format!("Run explain on the member {}.", owner.name));
     }
     advisor.advice
 }
@@ -64,126 +65,128 @@ impl Advisor<'_> {
             | Reason::NoCache
             | Reason::StaleOnArrival
             | Reason::NoStore
-            | Reason::Status => self.give_lifetime(reason),
-            Reason::TooLarge => self.make_room(),
-            Reason::Credentials => self.drop_credentials(),
+            | Reason::Status => self.advise_on_lifetime(reason),
+            Reason::TooLarge => self.advise_on_size(),
+            Reason::Credentials => self.advise_on_credentials(),
             Reason::NewVariant => {
                 let names = self.finding.varies_by.join(", ");
-                self.say(format!("Responses vary by {names}. Give the client's values with -H to see what it gets."));
+                self.add_sentence(format!("Responses vary by {names}. Give the client's values with -H to see what it gets."));
             }
             Reason::VaryAll => {
-                self.set("response_headers = { vary = false }");
-                self.say(FOR_ALL);
+                self.suggest_setting("response_headers = { vary = false }");
+                self.add_sentence(SHARING_WARNING);
             }
             Reason::RequestNoStore | Reason::RequestNoCache => {
-                self.say("Leave Cache-Control out of the request. A route ignores it only if its files never change:");
-                self.set("immutable = true");
+                self.add_sentence("Leave Cache-Control out of the request. A route ignores it only if its files never change:");
+                self.suggest_setting("immutable = true");
             }
-            Reason::CacheOff => self.set("cache = true"),
+            Reason::CacheOff => self.suggest_setting("cache = true"),
             Reason::PassedOn => {
-                self.say("No key of a mirror changes that, because such paths are mostly logins, searches and uploads.");
+                self.add_sentence("No key of a mirror changes that, because such paths are mostly logins, searches and uploads.");
                 if let Some(table) = self.route.narrow_table(self.path) {
-                    self.say("If this one is the same for all users, a plain route can cache it. Put this table above all others in \
+                    self.add_sentence("If this one is the same for all users, a plain route can cache it. Put this table above all others in \
                               straightway.toml, and run straightway reload.");
                     self.advice.table = Some(table + "ttl = \"10m\"\n");
                 }
             }
             Reason::OriginError if self.route.settings.offline => {
                 if self.route.settings.mirror.is_some() {
-                    self.say("Bring it here from a node that has a network, with straightway export and import.");
+                    self.add_sentence("Bring it here from a node that has a network, with straightway export and import.");
                 }
-                self.say("To let the node ask its origins, remove --offline, STRAIGHTWAY_OFFLINE, or offline in straightway.toml.");
+                self.add_sentence("To let the node ask its origins, remove --offline, STRAIGHTWAY_OFFLINE, or offline in straightway.toml.");
             }
             Reason::OriginError if self.finding.error.is_some() => {}
             Reason::Expired if self.finding.follows_soft_purge() => {
-                self.say("The next request makes it fresh again.");
+                self.add_sentence("The next request makes it fresh again.");
             }
-            Reason::Expired if self.route.settings.mirror.is_some() => self.say(
+            Reason::Expired if self.route.settings.mirror.is_some() => self.add_sentence(
                 "That is usual for what may change. The mirror's ttl says for how long it is used, unless the origin names a lifetime.",
             ),
-            other => self.say(remark(other)),
+            other => self.add_sentence(general_advice(other)),
         }
     }
 
-    fn give_lifetime(&mut self, reason: Reason) {
+    fn advise_on_lifetime(&mut self, reason: Reason) {
         let last = self.finding.last.as_ref().filter(|last| last.reason == reason);
         let status = last.and_then(|last| last.status);
         let status = status.or(self.finding.stored.as_ref().map(|stored| stored.status));
         let is_mirror = self.route.settings.mirror.is_some();
         let is_folder = matches!(self.route.settings.origins[..], [OriginAddress::Folder(_)]);
         match (reason, status.unwrap_or(200)) {
-            (Reason::NoLifetime, 404 | 410) => self.set("not_found_ttl = \"1m\""),
-            (Reason::StaleOnArrival, 404 | 410) if is_mirror => self.set("not_found_ttl = \"1m\""),
-            (_, 400..) => self.say("No setting gives such an error a lifetime."),
-            (Reason::StaleOnArrival, _) if is_mirror => self.set("ttl = \"1m\""),
-            (Reason::NoStore, _) if is_mirror => {
-                self.say("Leave cache-control out of the mirror's response_headers.");
+            (Reason::NoLifetime, 404 | 410) => self.suggest_setting("not_found_ttl = \"1m\""),
+            (Reason::StaleOnArrival, 404 | 410) if is_mirror => {
+                self.suggest_setting("not_found_ttl = \"1m\"")
             }
-            _ if is_mirror => self.say("No setting makes a mirror store this status."),
+            (_, 400..) => self.add_sentence("No setting gives such an error a lifetime."),
+            (Reason::StaleOnArrival, _) if is_mirror => self.suggest_setting("ttl = \"1m\""),
+            (Reason::NoStore, _) if is_mirror => {
+                self.add_sentence("Leave cache-control out of the mirror's response_headers.");
+            }
+            _ if is_mirror => self.add_sentence("No setting makes a mirror store this status."),
             (Reason::NoLifetime, _) if is_folder => {
-                self.say("Each request looks whether the file has changed. If it may be served for a while without that:");
-                self.set("ttl = \"10m\"");
+                self.add_sentence("Each request looks whether the file has changed. If it may be served for a while without that:");
+                self.suggest_setting("ttl = \"10m\"");
             }
             (Reason::NoLifetime, _) => {
-                self.say("Have the origin send Cache-Control: max-age=600, or choose a lifetime yourself:");
-                self.set("ttl = \"10m\"");
-                self.say(FOR_ALL);
+                self.add_sentence("Have the origin send Cache-Control: max-age=600, or choose a lifetime yourself:");
+                self.suggest_setting("ttl = \"10m\"");
+                self.add_sentence(SHARING_WARNING);
             }
             _ => {
                 let age = if reason == Reason::StaleOnArrival { ", age = false" } else { "" };
-                self.say("Have the origin send Cache-Control: max-age=600, or overrule it, also where it says private:");
-                self.set(&format!("response_headers = {{ {LIFETIME}{age} }}"));
-                self.say(FOR_ALL);
+                self.add_sentence("Have the origin send Cache-Control: max-age=600, or overrule it, also where it says private:");
+                self.suggest_setting(&format!("response_headers = {{ {LIFETIME_SETTING}{age} }}"));
+                self.add_sentence(SHARING_WARNING);
             }
         }
     }
 
-    fn make_room(&mut self) {
+    fn advise_on_size(&mut self) {
         let RequestFinding { max_object, largest_possible, ref last, .. } = *self.finding;
         let len = last.as_ref().and_then(|last| last.len);
         if len.is_some_and(|len| len <= max_object) {
-            return self.say("A body that ends only with its connection is stored up to 1 MiB. No setting changes that, so have the origin \
+            return self.add_sentence("A body that ends only with its connection is stored up to 1 MiB. No setting changes that, so have the origin \
                              send Content-Length or chunks.");
         }
         // A body without a stated length is only known to have outgrown the limit.
         let len = len.filter(|len| *len > max_object + 1);
         let wanted = len.unwrap_or(
-            (max_object * SIZE_PER_OBJECT).max(MIB).min(largest_possible).max(max_object + 1),
+            (max_object * CACHE_SIZE_FACTOR).max(MIB).min(largest_possible).max(max_object + 1),
         );
         let has_own = self.route.settings.max_object.is_some();
         if wanted > largest_possible {
-            let size = size_text(wanted.saturating_mul(SIZE_PER_OBJECT));
+            let size = size_text(wanted.saturating_mul(CACHE_SIZE_FACTOR));
             let limit = size_text(wanted);
             let flags = format!("--size {size} --max-object {limit}");
-            self.say(format!("The cache is too small for it. Restart the node with {flags}, which keeps the stored objects."));
+            self.add_sentence(format!("The cache is too small for it. Restart the node with {flags}, which keeps the stored objects."));
             self.advice.flags = Some(flags);
         } else if !has_own {
             let flags = format!("--max-object {}", size_text(wanted));
-            self.say(format!(
+            self.add_sentence(format!(
                 "Restart the node with {flags}, or raise the limit of this route alone:"
             ));
             self.advice.flags = Some(flags);
         }
         if has_own || wanted <= largest_possible {
-            self.set(&format!("max_object = \"{}\"", size_text(wanted)));
+            self.suggest_setting(&format!("max_object = \"{}\"", size_text(wanted)));
         }
     }
 
-    fn drop_credentials(&mut self) {
-        self.say("If the response is the same for all users, have the origin send Cache-Control: public, max-age=600.");
+    fn advise_on_credentials(&mut self) {
+        self.add_sentence("If the response is the same for all users, have the origin send Cache-Control: public, max-age=600.");
         let names = self.finding.last.iter().flat_map(|last| &last.credentials);
         let is_bare =
             |name: &&String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         let removed: Vec<_> = names.filter(is_bare).map(|name| format!("{name} = false")).collect();
         if !removed.is_empty() {
-            self.say("If the origin does not need the credentials, keep them from it:");
-            self.set(&format!("request_headers = {{ {} }}", removed.join(", ")));
+            self.add_sentence("If the origin does not need the credentials, keep them from it:");
+            self.suggest_setting(&format!("request_headers = {{ {} }}", removed.join(", ")));
         }
     }
 
     /// Suggests adding the line `setting` to the route's `[[route]]` table.
-    fn set(&mut self, setting: &str) {
-        self.say(format!(
+    fn suggest_setting(&mut self, setting: &str) {
+        self.add_sentence(format!(
             "Set {setting} in the [[route]] in straightway.toml, and run straightway reload."
         ));
         let settings = &self.route.settings;
@@ -192,7 +195,7 @@ impl Advisor<'_> {
             ("response_headers", &settings.response_headers),
         ] {
             if setting.starts_with(key) && *changes != FieldChanges::default() {
-                self.say(format!("The route has {key} already, so add to its entries."));
+                self.add_sentence(format!("The route has {key} already, so add to its entries."));
             }
         }
         let (table, flag) = match self.route.mirror_table() {
@@ -202,11 +205,11 @@ impl Advisor<'_> {
         match table {
             _ if !self.route.may_be_of_flags() => {}
             Some(table) => {
-                let star = if flag == "--origin" { STAR } else { "" };
-                self.say(format!("If the route comes from {flag}, put this table into that file.{star}"));
+                let star = if flag == "--origin" { WILDCARD_WARNING } else { "" };
+                self.add_sentence(format!("If the route comes from {flag}, put this table into that file.{star}"));
                 self.advice.table = Some(format!("{table}{setting}\n"));
             }
-            None => self.say(format!(
+            None => self.add_sentence(format!(
                 "If the route comes from {flag}, first write a [[route]] with the same origin, and a path that fits this one."
             )),
         }
@@ -214,7 +217,7 @@ impl Advisor<'_> {
     }
 
     /// Adds a sentence to the advice. If the previous one ends with a colon, the new one continues it.
-    fn say(&mut self, sentence: impl Into<String>) {
+    fn add_sentence(&mut self, sentence: impl Into<String>) {
         let sentence = sentence.into();
         match self.advice.sentences.last_mut().filter(|last| last.ends_with(':')) {
             Some(last) => *last = format!("{last} {}", sentence.replacen("Set ", "set ", 1)),
@@ -224,7 +227,7 @@ impl Advisor<'_> {
 }
 
 /// Returns general advice for a cause of cache misses that no single setting can fix.
-fn remark(reason: Reason) -> &'static str {
+fn general_advice(reason: Reason) -> &'static str {
     match reason {
         Reason::NotYetStored => {
             "Request it with GET. If the request after that is not a hit, explain says why."

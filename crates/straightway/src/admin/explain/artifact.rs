@@ -2,10 +2,10 @@
 use straightway_artifacts::inventory::{Artifact, MissingReason};
 use straightway_mirrors::ArtifactName;
 
-use crate::artifacts::lookup::nothing_matches;
+use crate::artifacts::lookup::no_match_error;
 use crate::artifacts::row::KeptState;
 use crate::http::problem::Problem;
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 use crate::state::NodeState;
 
 /// The result of looking up an artifact name for `explain`: the artifact's state, and one of its files to explain.
@@ -18,7 +18,7 @@ pub(super) struct NameFinding {
 
 pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<NameFinding, Problem> {
     let (mut found, _) = node.artifacts.find(name).await?;
-    let artifact = found.pop().ok_or_else(|| nothing_matches(name))?;
+    let artifact = found.pop().ok_or_else(|| no_match_error(name))?;
     let file = artifact.files.iter().max_by_key(|file| {
         (
             file.missing == Some(MissingReason::Lost),
@@ -38,10 +38,11 @@ pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<Nam
         "{}{}{}",
         host.unwrap_or_default(),
         settings.path,
-        path.ok_or_else(|| nothing_matches(name))?
+        path.ok_or_else(|| no_match_error(name))?
     );
     let example = file.map(|file| format!(" For {}:", file.name)).unwrap_or_default();
-    let remedy = KeptState::of(&artifact).remedy(name, &artifact.versioned_name().to_string());
+    let remedy =
+        KeptState::from_artifact(&artifact).remedy(name, &artifact.versioned_name().to_string());
     let advice = (!artifact.is_complete()).then(|| format!("To complete it, {remedy}"));
     Ok(NameFinding {
         target,
@@ -64,7 +65,7 @@ fn state_of(artifact: &Artifact) -> String {
         } else {
             reason.cause().replace("was", "were").replace("is ", "are ")
         };
-        (count > 0).then(|| format!("{} {cause}", counted(count, "file")))
+        (count > 0).then(|| format!("{} {cause}", count_with_noun(count, "file")))
     });
     let unlisted = (!artifact.is_listed).then(|| "the list of its files is not stored".to_owned());
     let lost = artifact.has_lost_lists.then(|| "a list that leads to its files is lost".to_owned());

@@ -17,8 +17,8 @@ use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Se
 use self::advice::Advice;
 use self::artifact::NameFinding;
 use self::question::{ExplainRequest, host_in};
-use super::query::bad;
-use crate::artifacts::lookup::name_unless_key;
+use super::query::bad_request;
+use crate::artifacts::lookup::parse_name_unless_key;
 use crate::clock::now_ms;
 use crate::http::problem::Problem;
 use crate::http::{etag, key};
@@ -46,40 +46,44 @@ pub(super) struct Explanation {
 
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation, Problem> {
     let question = ExplainRequest::parse(query, &node.url)?;
-    let Some(name) = name_unless_key(node, &question.typed, false).await? else {
-        return of_target(node, question).await;
+    let Some(name) = parse_name_unless_key(node, &question.typed, false).await? else {
+        return explain_target(node, question).await;
     };
     let NameFinding { target, summary, advice } = artifact::examine(node, &name).await?;
-    let mut explanation = of_target(node, ExplainRequest { typed: target, ..question }).await?;
+    let mut explanation =
+        explain_target(node, ExplainRequest { typed: target, ..question }).await?;
     explanation.summary = format!("{summary} {}", explanation.summary);
     explanation.advice.sentences.splice(..0, advice);
     Ok(explanation)
 }
 
-async fn of_target(node: &NodeState, question: ExplainRequest) -> Result<Explanation, Problem> {
-    if let Some(proxy) = node.proxied() {
+async fn explain_target(
+    node: &NodeState,
+    question: ExplainRequest,
+) -> Result<Explanation, Problem> {
+    if let Some(proxy) = node.proxy() {
         let routes = proxy.routes.load_full();
         // Clients may know the node by another name than the operator does.
         let found = (routes.resolve(&question.typed, &question.host))
             .or_else(|| routes.resolve(&question.typed, &host_in(&question.typed)?));
         if let Some(found) = found {
-            return of_route(node, proxy, question, found).await;
+            return explain_route(node, proxy, question, found).await;
         }
         let host = host_in(&question.typed).unwrap_or_else(|| question.host.clone());
         let target = target_in(&question.typed);
         let path = target.split('?').next().unwrap_or_default();
-        routes.choose(&host, path).map_err(|error| bad(error.to_string()))?;
+        routes.choose(&host, path).map_err(|error| bad_request(error.to_string()))?;
     }
-    of_own_object(node, &question.typed).await
+    explain_own_object(node, &question.typed).await
 }
 
-async fn of_route(
+async fn explain_route(
     node: &NodeState,
     proxy: &Arc<Proxy>,
     ExplainRequest { typed, mut fields, .. }: ExplainRequest,
     ResolvedKey { key, host, target, .. }: ResolvedKey,
 ) -> Result<Explanation, Problem> {
-    let uri: Uri = target.parse().map_err(|_| bad("this is not a path or URL"))?;
+    let uri: Uri = target.parse().map_err(|_| bad_request("this is not a path or URL"))?;
     let route = proxy.routes.load().choose(&host, uri.path()).ok().flatten().cloned();
     let route = route.ok_or_else(|| Problem::busy("the routes have just changed; ask again"))?;
     let is_of_client = key != typed && host_in(&typed).is_some_and(|named| named == host);
@@ -90,7 +94,8 @@ async fn of_route(
     remove_hop_by_hop(&mut fields);
     fields.remove(FROM_MEMBER);
     // As on the data listener, the node's token is not the origin's.
-    let token = node.tokens.are_shown(&fields).then(|| fields.remove(AUTHORIZATION)).flatten();
+    let token =
+        node.tokens.is_any_presented(&fields).then(|| fields.remove(AUTHORIZATION)).flatten();
     let client = ClientInfo { is_https, token, ..ClientInfo::default() };
     let request = ProxyRequest::new(route.clone(), &host, Method::GET, uri.clone(), fields, client);
     let finding = proxy.explain(&Arc::new(request)).await;
@@ -103,8 +108,8 @@ async fn of_route(
         reason: finding
             .reason
             .map(|reason| if finding.is_evicted() { "evicted" } else { reason.name() }),
-        summary: summary::of(&finding),
-        advice: advice::of(&finding, &route, uri.path()),
+        summary: summary::build(&finding),
+        advice: advice::build(&finding, &route, uri.path()),
         stored: finding.stored,
         varies_by: finding.varies_by,
         last: finding.last,
@@ -112,16 +117,16 @@ async fn of_route(
     })
 }
 
-async fn of_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Problem> {
+async fn explain_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Problem> {
     let key = if is_url(typed) || typed.starts_with('/') {
         let target = target_in(typed);
         let (path, query) =
             target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
-        key::from_target(path, query).map_err(|error| bad(error.to_string()))?.into_owned()
+        key::from_target(path, query).map_err(|error| bad_request(error.to_string()))?.into_owned()
     } else {
         // The checks are those of a request's path.
         let path = format!("/{}", typed.replace('%', "%25"));
-        key::from_target(&path, None).map_err(|error| bad(error.to_string()))?.into_owned()
+        key::from_target(&path, None).map_err(|error| bad_request(error.to_string()))?.into_owned()
     };
     let now = now_ms();
     let stored = node.objects.stat(&key).await?.map(|meta| StoredFacts {

@@ -3,7 +3,7 @@ use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use straightway_proxy::key::{KeyForm, ResponseKey};
 
-use crate::admin::query::{bad, parameters, unknown};
+use crate::admin::query::{bad_request, parameters, unknown_parameter};
 use crate::http::problem::Problem;
 
 /// Maximum number of header fields of the request to explain.
@@ -30,23 +30,25 @@ impl ExplainRequest {
                 "url" => typed = value,
                 "host" => host = Some(value),
                 "header" if fields.len() >= MAX_FIELDS => {
-                    return Err(bad(format!("give at most {MAX_FIELDS} headers")));
+                    return Err(bad_request(format!("give at most {MAX_FIELDS} headers")));
                 }
                 "header" => {
-                    let (name, value) = field(&value).map_err(bad)?;
+                    let (name, value) = parse_header_line(&value).map_err(bad_request)?;
                     fields.append(name, value);
                 }
-                _ => return Err(unknown(name, "url, header and host")),
+                _ => return Err(unknown_parameter(name, "url, header and host")),
             }
         }
         if let Some(key) = ResponseKey::of_response(&typed) {
             if key.form == KeyForm::Blob || key.is_shortened() {
-                return Err(bad("this key does not tell its URL; give the path that clients use"));
+                return Err(bad_request(
+                    "this key does not tell its URL; give the path that clients use",
+                ));
             }
             typed.truncate(key.url.len());
         }
         if typed.is_empty() {
-            return Err(bad("give a path, a URL or a key as url"));
+            return Err(bad_request("give a path, a URL or a key as url"));
         }
         let named = fields.get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
         Ok(Self { typed, host: named.or(host).unwrap_or_default(), fields })
@@ -54,7 +56,7 @@ impl ExplainRequest {
 }
 
 /// Parses a `Name: value` header line. The error message does not quote the line, which may contain a password.
-pub(crate) fn field(line: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
+pub(crate) fn parse_header_line(line: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
     let parsed = line.split_once(':').and_then(|(name, value)| {
         Some((name.trim().parse().ok()?, HeaderValue::from_str(value.trim()).ok()?))
     });

@@ -6,7 +6,7 @@ use straightway_proxy::{OriginError, Reason, Served};
 
 use crate::config::units::{human_bytes, human_duration};
 
-pub(super) fn of(finding: &RequestFinding) -> String {
+pub(super) fn build(finding: &RequestFinding) -> String {
     let mut sentences = Vec::new();
     let is_repeated =
         |last: &UnstoredResponse| finding.error.is_some() && last.reason == Reason::OriginError;
@@ -36,13 +36,14 @@ pub(super) fn of(finding: &RequestFinding) -> String {
             };
             let purged =
                 finding.follows_soft_purge().then_some("a soft purge has made the response stale");
-            sentences.push(format!("{course}, because {}.", purged.unwrap_or(cause(reason))));
+            sentences
+                .push(format!("{course}, because {}.", purged.unwrap_or(describe_reason(reason))));
         }
     }
     if finding.is_evicted() {
         sentences.push("It was stored, and was evicted to make room for other objects.".to_owned());
     }
-    sentences.extend(last.map(|last| refusal(last, finding.max_object)));
+    sentences.extend(last.map(|last| describe_refusal(last, finding.max_object)));
     if let Some(owner) = &finding.owner {
         let is_unknown = !owner.has_answered && finding.stored.is_none();
         let rest = if is_unknown { ", but has not said what it has" } else { "" };
@@ -51,7 +52,7 @@ pub(super) fn of(finding: &RequestFinding) -> String {
     sentences.join(" ")
 }
 
-fn refusal(last: &UnstoredResponse, max_object: u64) -> String {
+fn describe_refusal(last: &UnstoredResponse, max_object: u64) -> String {
     let why = match (last.reason, last.status, last.len) {
         (Reason::TooLarge, _, Some(len)) if len > max_object => format!(
             "it has {} or more, and the limit for an object is {}",
@@ -62,10 +63,10 @@ fn refusal(last: &UnstoredResponse, max_object: u64) -> String {
             format!("the origin answered with the status {status}")
         }
         (Reason::Credentials, ..) if !last.credentials.is_empty() => {
-            format!("{} ({})", cause(last.reason), last.credentials.join(", "))
+            format!("{} ({})", describe_reason(last.reason), last.credentials.join(", "))
         }
-        (reason, ..) if last.evidence.is_empty() => cause(reason).to_owned(),
-        (reason, ..) => format!("{} ({})", cause(reason), last.evidence),
+        (reason, ..) if last.evidence.is_empty() => describe_reason(reason).to_owned(),
+        (reason, ..) => format!("{} ({})", describe_reason(reason), last.evidence),
     };
     let ago = human_duration(Duration::from_secs(last.ago_s));
     let since = if last.is_outdated { " The routes were reloaded since." } else { "" };
@@ -73,7 +74,7 @@ fn refusal(last: &UnstoredResponse, max_object: u64) -> String {
 }
 
 /// Describes `reason` as a clause that can follow the word "because".
-fn cause(reason: Reason) -> &'static str {
+fn describe_reason(reason: Reason) -> &'static str {
     match reason {
         Reason::NotYetStored => "nothing is stored for this URL",
         Reason::NewVariant => "the stored responses are for other request headers",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use crate::admin::table::by_route::{FAMILIES, RouteMetric};
-use crate::admin::table::routes::{RoutingStats, origin};
+use crate::admin::table::routes::{RoutingStats, origin_json};
 use crate::counters::{OriginStats, RouteCounts};
 
 /// The counters of each origin and route at one moment. The default describes a node that has just started.
@@ -30,7 +30,7 @@ impl CounterRecord {
             earlier.map_or_else(|| origin.clone(), |earlier| origin.since(earlier))
         });
         let asked = grown.filter(|origin| origin.requests > 0);
-        asked.map(|stats| (stats.origin.clone(), origin(&stats))).collect()
+        asked.map(|stats| (stats.origin.clone(), origin_json(&stats))).collect()
     }
 
     /// The increase of each route's counters since an earlier record. Counters that have not grown are left out.
@@ -38,13 +38,13 @@ impl CounterRecord {
         let none = RouteCounts::default();
         let grown = self.routes.iter().map(|(name, counts)| {
             let earlier = before.routes.iter().find(|(earlier, _)| earlier == name);
-            (name.to_string(), growth(counts, earlier.map_or(&none, |(_, counts)| counts)))
+            (name.to_string(), increase_json(counts, earlier.map_or(&none, |(_, counts)| counts)))
         });
         grown.collect()
     }
 }
 
-fn growth(now: &RouteCounts, earlier: &RouteCounts) -> Value {
+fn increase_json(now: &RouteCounts, earlier: &RouteCounts) -> Value {
     let mut document = Map::new();
     for RouteMetric { stats, read, .. } in FAMILIES {
         let pairs = read(now).into_iter().zip(read(earlier));

@@ -21,15 +21,15 @@ const COLUMNS: [Column; 14] = [
     ("bytes_copied", |now| now.zero_copy.bytes_copied),
     ("route_bytes", |now| now.routes.served.total.sent_bytes.iter().sum()),
     ("route_cached_bytes", cached_bytes),
-    ("origin_bytes", |now| of_origins(now, |origin| origin.received_bytes)),
-    ("origin_requests", |now| of_origins(now, |origin| origin.requests)),
-    ("origin_errors", |now| of_origins(now, |origin| origin.faults.iter().sum())),
+    ("origin_bytes", |now| sum_over_origins(now, |origin| origin.received_bytes)),
+    ("origin_requests", |now| sum_over_origins(now, |origin| origin.requests)),
+    ("origin_errors", |now| sum_over_origins(now, |origin| origin.faults.iter().sum())),
 ];
 
-const RESULTS: usize = Served::ALL.len();
-const LATENCY: usize = COLUMNS.len() + RESULTS;
-const ORIGIN_LATENCY: usize = LATENCY + LATENCY_BOUNDS_NS.len() + 1;
-const WIDTH: usize = ORIGIN_LATENCY + ORIGIN_BOUNDS_US.len() + 1;
+const RESULT_COUNT: usize = Served::ALL.len();
+const LATENCY_OFFSET: usize = COLUMNS.len() + RESULT_COUNT;
+const ORIGIN_LATENCY_OFFSET: usize = LATENCY_OFFSET + LATENCY_BOUNDS_NS.len() + 1;
+const VALUE_COUNT: usize = ORIGIN_LATENCY_OFFSET + ORIGIN_BOUNDS_US.len() + 1;
 
 fn server_errors(now: &StatsSnapshot) -> u64 {
     let by_status = now.http.requests.iter().flat_map(|counts| STATUSES.into_iter().zip(counts));
@@ -43,24 +43,24 @@ fn cached_bytes(now: &StatsSnapshot) -> u64 {
     sent.filter(|(how, _)| how.is_from_cache()).map(|(_, bytes)| bytes).sum()
 }
 
-fn of_origins(now: &StatsSnapshot, read: fn(&OriginStats) -> u64) -> u64 {
+fn sum_over_origins(now: &StatsSnapshot, read: fn(&OriginStats) -> u64) -> u64 {
     now.routes.served.origins.iter().map(read).sum()
 }
 
 /// Counter values at one moment, or their increase between two moments. The array holds [`COLUMNS`], the requests per cache result, and the
 /// latency histograms for responses and for origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct CounterValues([u64; WIDTH]);
+pub(super) struct CounterValues([u64; VALUE_COUNT]);
 
 impl Default for CounterValues {
     fn default() -> Self {
-        Self([0; WIDTH])
+        Self([0; VALUE_COUNT])
     }
 }
 
 impl CounterValues {
     /// Reads the counter values from the snapshot `now`.
-    pub(super) fn of(now: &StatsSnapshot) -> Self {
+    pub(super) fn from_snapshot(now: &StatsSnapshot) -> Self {
         let mut origins = [0; ORIGIN_BOUNDS_US.len() + 1];
         for origin in &now.routes.served.origins {
             for (sum, count) in origins.iter_mut().zip(origin.latency) {
@@ -94,10 +94,10 @@ impl CounterValues {
     }
 
     /// Returns the values as `(name, value)` pairs, with each histogram reduced to quantiles.
-    pub(super) fn named(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(super) fn named_values(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let names = COLUMNS.iter().map(|(name, _)| *name).chain(Served::ALL.map(Served::name));
-        let latency = &self.0[LATENCY..ORIGIN_LATENCY];
-        let origins = &self.0[ORIGIN_LATENCY..];
+        let latency = &self.0[LATENCY_OFFSET..ORIGIN_LATENCY_OFFSET];
+        let origins = &self.0[ORIGIN_LATENCY_OFFSET..];
         let quantiles = [
             ("latency_p50_us", quantile(&LATENCY_BOUNDS_NS, latency, 500) / 1000),
             ("latency_p99_us", quantile(&LATENCY_BOUNDS_NS, latency, 990) / 1000),

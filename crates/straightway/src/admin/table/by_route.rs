@@ -4,7 +4,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use straightway_proxy::{Reason, RouteId, Routes};
 
-use super::stat::{self, Kind, Stat, counts};
+use super::stat::{self, Kind, Stat, counts_json};
 use crate::counters::{RouteCounts, ServedStats};
 use crate::served::Served;
 
@@ -45,15 +45,15 @@ pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
     RouteMetric {
         stats: stats! { Counter reasons "" "Its responses that were no fresh hits, by reason." |count| *count; },
         label: "reason",
-        read: reasons,
+        read: counts_by_reason,
     },
 ];
 
 /// Collects the statistics of the routes that have an origin. Returns one entry per route name that is counted separately.
-pub(in crate::admin) fn named(routes: &Routes, served: &ServedStats) -> Vec<NamedRoute> {
+pub(in crate::admin) fn collect_stats(routes: &Routes, served: &ServedStats) -> Vec<NamedRoute> {
     let mut named: Vec<NamedRoute> = Vec::new();
     for route in routes.iter().filter(|route| !route.settings.origins.is_empty()) {
-        let (id, counts) = served.of(route.id());
+        let (id, counts) = served.for_route(route.id());
         let at = named.iter().position(|known| known.id == id).unwrap_or(named.len());
         if at == named.len() {
             let is_mirror = route.settings.mirror.is_some() && id != RouteId::OTHER;
@@ -78,7 +78,7 @@ impl NamedRoute {
             json!({ "kind": kind, "offline": self.is_offline, "origins": self.origins });
         for RouteMetric { stats, read, .. } in FAMILIES {
             for stat in stats {
-                document[stat.name] = counts(&read(&self.counts));
+                document[stat.name] = counts_json(&read(&self.counts));
             }
         }
         document
@@ -86,13 +86,19 @@ impl NamedRoute {
 }
 
 /// Counts of the responses that were not fresh cache hits, by reason.
-pub(in crate::admin) fn reasons(counts: &RouteCounts) -> Labelled {
+pub(in crate::admin) fn counts_by_reason(counts: &RouteCounts) -> Labelled {
     Reason::ALL.map(Reason::name).into_iter().zip(counts.reasons).collect()
 }
 
 /// Appends the statistics of each route to the Markdown table of the documentation.
-pub(super) fn rows(out: &mut String) {
+pub(super) fn write_doc_rows(out: &mut String) {
     for RouteMetric { stats, label, .. } in FAMILIES {
-        stat::rows_by(out, "by_route", "routes.by_route.ROUTE", &label.to_uppercase(), stats);
+        stat::write_labelled_rows(
+            out,
+            "by_route",
+            "routes.by_route.ROUTE",
+            &label.to_uppercase(),
+            stats,
+        );
     }
 }

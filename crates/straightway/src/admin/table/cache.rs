@@ -35,7 +35,7 @@ pub const EVICTED: &[Stat<u64>] = stats! {
 };
 
 /// The evictions of a cache, by reason.
-pub(in crate::admin) fn evicted(cache: &CacheStats) -> [(&'static str, u64); 2] {
+pub(in crate::admin) fn evictions_by_reason(cache: &CacheStats) -> [(&'static str, u64); 2] {
     let space = cache.evictions.saturating_sub(cache.index_evictions);
     [("space", space), ("index_memory", cache.index_evictions)]
 }
@@ -56,7 +56,7 @@ pub(in crate::admin) struct KeepStats {
 }
 
 /// Statistics of the kept (eviction-protected) files, under `cache` in `/api/stats`.
-pub(in crate::admin) const KEEPS: &[Stat<KeepStats>] = stats! {
+pub(in crate::admin) const KEEP_STATS: &[Stat<KeepStats>] = stats! {
     Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |keeps| keeps.room.bytes;
     Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |keeps| keeps.room.limit;
     Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads. In a cluster, those of all members. Health names their keeps." |keeps| keeps.losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
@@ -66,7 +66,7 @@ pub(in crate::admin) const KEEPS: &[Stat<KeepStats>] = stats! {
 };
 
 /// Statistics of the memory for the bodies of large objects, under `memory` in `/api/stats`.
-pub(in crate::admin) const MEMORY: &[Stat<MemoryStats>] = stats! {
+pub(in crate::admin) const MEMORY_STATS: &[Stat<MemoryStats>] = stats! {
     Gauge setting "bytes" "The most memory for the bodies of large objects: `--memory`, or its default." |s| s.setting;
     Gauge limit "bytes" "The part of the setting that they may take now; less while the system is short of memory." |s| s.limit;
     Gauge resident "bytes" "Memory that they take." |s| s.resident;

@@ -3,12 +3,12 @@ use super::stat::{self, Kind, Stat};
 use crate::admin::health::{self, Health};
 
 /// Statistics of the node's health, under `health` in `/api/stats`.
-pub(in crate::admin) const HEALTH: &[Stat<Health>] = stats! {
+pub(in crate::admin) const HEALTH_STATS: &[Stat<Health>] = stats! {
     Gauge status "" "Health status: 0 is `ok`, 1 `degraded`, 2 `failing`." |health| health.status() as u64;
 };
 
 /// The metric that counts the node's health problems, labelled by kind.
-pub(in crate::admin) const REASONS: Stat<u64> = Stat {
+pub(in crate::admin) const REASONS_STAT: Stat<u64> = Stat {
     name: "reasons",
     unit: "",
     kind: Kind::Gauge,
@@ -17,7 +17,9 @@ pub(in crate::admin) const REASONS: Stat<u64> = Stat {
 };
 
 /// Counts the node's health problems by kind.
-pub(in crate::admin) fn reasons(health: &Health) -> [(String, u64); health::ReasonKind::ALL.len()] {
+pub(in crate::admin) fn count_reasons(
+    health: &Health,
+) -> [(String, u64); health::ReasonKind::ALL.len()] {
     health::ReasonKind::ALL.map(|(kind, name)| {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
         (name.to_owned(), count as u64)
@@ -25,7 +27,7 @@ pub(in crate::admin) fn reasons(health: &Health) -> [(String, u64); health::Reas
 }
 
 /// Appends the health statistics to the Markdown table of the documentation.
-pub(super) fn rows(out: &mut String) {
-    stat::rows(out, "health", "health", HEALTH);
-    stat::rows(out, "health", "health", &[REASONS]);
+pub(super) fn write_doc_rows(out: &mut String) {
+    stat::write_rows(out, "health", "health", HEALTH_STATS);
+    stat::write_rows(out, "health", "health", &[REASONS_STAT]);
 }

@@ -2,7 +2,7 @@
 use serde_json::{Map, Value};
 
 use super::by_route::{self, NamedRoute};
-use super::stat::{self, Kind, Stat, counts, group};
+use super::stat::{self, Kind, Stat, counts_json, group_json};
 use crate::counters::{
     ORIGIN_BOUNDS_US, OriginFault, OriginStats, RouteCounts, ServedStats, quantile,
 };
@@ -25,7 +25,7 @@ pub(in crate::admin) struct RoutingStats {
 pub(in crate::admin) type ResultCounts = (u64, u64);
 
 /// Statistics of all routes together, under `routes` in `/api/stats`.
-pub(in crate::admin) const ROUTES: &[Stat<RoutingStats>] = stats! {
+pub(in crate::admin) const ROUTING_STATS: &[Stat<RoutingStats>] = stats! {
     Gauge configured "" "Routes that the node has." |s| s.configured as u64;
     Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |s| s.wrong_digests;
     Counter hashed_bytes "bytes" "Bytes of mirrors' files that were hashed and compared with their digests." |s| s.hashed_bytes;
@@ -33,36 +33,36 @@ pub(in crate::admin) const ROUTES: &[Stat<RoutingStats>] = stats! {
 };
 
 /// Statistics per cache result, such as hit or miss, under `routes.STATISTIC.RESULT` in `/api/stats`.
-pub(in crate::admin) const RESULT: &[Stat<ResultCounts>] = stats! {
+pub(in crate::admin) const RESULT_STATS: &[Stat<ResultCounts>] = stats! {
     Counter requests "" "Requests behind routes, by result: `hit`, `stale`, `revalidated`, `miss`, `joined` (answered by the request of another client), `bypass` (not cacheable) or `failed` (no origin answered)." |(requests, _)| *requests;
     Counter sent_bytes "bytes" "Bytes sent to their clients, headers included, by result." |(_, bytes)| *bytes;
 };
 
 /// Statistics per reason why a request was not a cache hit, under `routes.STATISTIC.REASON` in `/api/stats`.
-pub(in crate::admin) const BY_REASON: &[Stat<u64>] = stats! {
+pub(in crate::admin) const REASON_STATS: &[Stat<u64>] = stats! {
     Counter reasons "" "Responses behind routes that were no fresh hits, by the reason that `Cache-Status` names." |count| *count;
 };
 
 /// Statistics of one origin, under `routes.origins.ADDRESS` in `/api/stats`. About 30 origins are counted separately, and the rest together
 /// as `other`.
-pub(in crate::admin) const ORIGIN: &[Stat<OriginStats>] = stats! {
+pub(in crate::admin) const ORIGIN_STATS: &[Stat<OriginStats>] = stats! {
     Counter requests "" "Requests to the origin, including those that got no response." |s| s.requests;
     Counter received_bytes "bytes" "Body bytes of its responses." |s| s.received_bytes;
     Gauge failing "" "Whether its latest requests have failed; `true` or `false` in JSON." |s| u64::from(s.outage.is_some());
 };
 
 /// Errors of one origin, by kind.
-pub(in crate::admin) const ORIGIN_ERRORS: &[Stat<u64>] = stats! {
+pub(in crate::admin) const ORIGIN_ERROR_STATS: &[Stat<u64>] = stats! {
     Counter errors "" "Errors of the origin, by kind: `unreachable`, `timed_out`, `broken` (the response broke off or is malformed) or `5xx`." |count| *count;
 };
 
 impl RoutingStats {
-    pub(super) fn take(node: &NodeState) -> Self {
+    pub(super) fn capture(node: &NodeState) -> Self {
         let served = node.served_stats();
-        let proxy = node.proxied();
-        let by_route = proxy.map(|proxy| by_route::named(&proxy.routes.load(), &served));
+        let proxy = node.proxy();
+        let by_route = proxy.map(|proxy| by_route::collect_stats(&proxy.routes.load(), &served));
         Self {
-            configured: node.routes(),
+            configured: node.route_count(),
             wrong_digests: proxy.map_or(0, |proxy| proxy.wrong_digests()),
             hashed_bytes: proxy.map_or(0, |proxy| proxy.hashed_bytes()),
             background_tasks: proxy.map_or(0, |proxy| proxy.background_tasks()),
@@ -80,29 +80,30 @@ impl RoutingStats {
 
     /// Builds the `routes` section of `/api/stats`.
     pub(super) fn to_json(&self) -> Value {
-        let mut document = group(ROUTES, self);
+        let mut document = group_json(ROUTING_STATS, self);
         let results = self.results();
-        for stat in RESULT {
+        for stat in RESULT_STATS {
             let by_result =
                 results.iter().map(|(name, result)| (name.clone(), (stat.read)(result)));
             document.insert(stat.name.into(), by_result.collect());
         }
-        document.insert("reasons".into(), counts(&by_route::reasons(&self.served.total)));
+        document
+            .insert("reasons".into(), counts_json(&by_route::counts_by_reason(&self.served.total)));
         let by_route = self.by_route.iter().map(|route| (route.name.to_string(), route.to_json()));
         document.insert("by_route".into(), by_route.collect());
         let origins = self.served.origins.iter();
         let origins: Map<String, Value> =
-            origins.map(|stats| (stats.origin.clone(), origin(stats))).collect();
+            origins.map(|stats| (stats.origin.clone(), origin_json(stats))).collect();
         document.insert("origins".into(), origins.into());
         document.into()
     }
 }
 
 /// The statistics of one origin as JSON.
-pub(in crate::admin) fn origin(stats: &OriginStats) -> Value {
-    let mut document = group(ORIGIN, stats);
+pub(in crate::admin) fn origin_json(stats: &OriginStats) -> Value {
+    let mut document = group_json(ORIGIN_STATS, stats);
     document.insert("failing".into(), stats.outage.is_some().into());
-    document.insert("errors".into(), counts(&errors(stats)));
+    document.insert("errors".into(), counts_json(&errors_by_kind(stats)));
     for (name, thousandths) in [("latency_p50_us", 500), ("latency_p99_us", 990)] {
         document
             .insert(name.into(), quantile(&ORIGIN_BOUNDS_US, &stats.latency, thousandths).into());
@@ -111,16 +112,16 @@ pub(in crate::admin) fn origin(stats: &OriginStats) -> Value {
 }
 
 /// The errors of an origin, by kind.
-pub(in crate::admin) fn errors(stats: &OriginStats) -> Vec<(&'static str, u64)> {
+pub(in crate::admin) fn errors_by_kind(stats: &OriginStats) -> Vec<(&'static str, u64)> {
     OriginFault::ALL.into_iter().map(OriginFault::name).zip(stats.faults).collect()
 }
 
 /// Appends the statistics of routes and origins to the Markdown table of the documentation.
-pub(super) fn rows(out: &mut String) {
-    stat::rows(out, "route", "routes", ROUTES);
-    stat::rows_by(out, "route", "routes", "RESULT", RESULT);
-    stat::rows_by(out, "route", "routes", "REASON", BY_REASON);
-    by_route::rows(out);
-    stat::rows(out, "origin", "routes.origins.ORIGIN", ORIGIN);
-    stat::rows_by(out, "origin", "routes.origins.ORIGIN", "KIND", ORIGIN_ERRORS);
+pub(super) fn write_doc_rows(out: &mut String) {
+    stat::write_rows(out, "route", "routes", ROUTING_STATS);
+    stat::write_labelled_rows(out, "route", "routes", "RESULT", RESULT_STATS);
+    stat::write_labelled_rows(out, "route", "routes", "REASON", REASON_STATS);
+    by_route::write_doc_rows(out);
+    stat::write_rows(out, "origin", "routes.origins.ORIGIN", ORIGIN_STATS);
+    stat::write_labelled_rows(out, "origin", "routes.origins.ORIGIN", "KIND", ORIGIN_ERROR_STATS);
 }

@@ -25,7 +25,7 @@ pub struct Stat<S: 'static> {
     pub read: fn(&S) -> u64,
 }
 
-pub(super) fn group<S>(table: &[Stat<S>], stats: &S) -> Map<String, Value> {
+pub(super) fn group_json<S>(table: &[Stat<S>], stats: &S) -> Map<String, Value> {
     // `collect` would compile a sort for each type of statistics.
     let mut values = Map::new();
     for stat in table {
@@ -35,17 +35,23 @@ pub(super) fn group<S>(table: &[Stat<S>], stats: &S) -> Map<String, Value> {
 }
 
 /// Converts `(reason, count)` pairs to a JSON object.
-pub(super) fn counts(counts: &[(&'static str, u64)]) -> Value {
+pub(super) fn counts_json(counts: &[(&'static str, u64)]) -> Value {
     counts.iter().map(|(why, count)| ((*why).to_owned(), Value::from(*count))).collect()
 }
 
-pub(super) fn rows<S>(out: &mut String, prefix: &str, path: &str, table: &[Stat<S>]) {
-    rows_by(out, prefix, path, "", table);
+pub(super) fn write_rows<S>(out: &mut String, prefix: &str, path: &str, table: &[Stat<S>]) {
+    write_labelled_rows(out, prefix, path, "", table);
 }
 
 /// Appends a Markdown row for each statistic in `table`. The row shows the JSON path `{path}.{name}.{by}`, where `by` stands for the
 /// statistic's label. Pass an empty `by` for statistics without a label.
-pub(super) fn rows_by<S>(out: &mut String, prefix: &str, path: &str, by: &str, table: &[Stat<S>]) {
+pub(super) fn write_labelled_rows<S>(
+    out: &mut String,
+    prefix: &str,
+    path: &str,
+    by: &str,
+    table: &[Stat<S>],
+) {
     let dot = if by.is_empty() { "" } else { "." };
     for Stat { name, unit, kind, help, .. } in table {
         let (kind, suffix) = match kind {

@@ -9,7 +9,7 @@ use straightway_mirrors::bundle::{
     MAX_DOCUMENT_BYTES, check_marker, first_block,
 };
 
-use super::source::{BundleSource, SourceError, check_blobs, read_up_to, unreadable};
+use super::source::{BundleSource, SourceError, check_blobs, read_error_for, read_up_to};
 
 /// The offset and the length of each file in an archive.
 type EntryPlaces = BTreeMap<EntryName, (u64, u64)>;
@@ -19,21 +19,21 @@ pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
     if path.as_os_str() == "-" {
         return open_pipe(path, Box::new(io::stdin()));
     }
-    let file = File::open(path).map_err(unreadable(path))?;
-    if !file.metadata().map_err(unreadable(path))?.is_file() {
+    let file = File::open(path).map_err(read_error_for(path))?;
+    if !file.metadata().map_err(read_error_for(path))?.is_file() {
         return open_pipe(path, Box::new(file));
     }
-    let read = |len| read_up_to(&mut &file, len).map_err(unreadable(path));
-    let skip = |len: u64| (&file).seek_relative(len.cast_signed()).map_err(unreadable(path));
+    let read = |len| read_up_to(&mut &file, len).map_err(read_error_for(path));
+    let skip = |len: u64| (&file).seek_relative(len.cast_signed()).map_err(read_error_for(path));
     let places = scan(read, skip)?;
-    in_file(path, file, &places)
+    open_scanned_file(path, file, &places)
 }
 
 /// Reads the manifests of the bundle at `path`. `export` writes the manifests first, so only the beginning of an exported bundle is read.
-pub(super) fn contents(path: &Path) -> Result<BundleContents, SourceError> {
+pub(super) fn read_contents(path: &Path) -> Result<BundleContents, SourceError> {
     if path.is_file() {
-        let mut file = File::open(path).map_err(unreadable(path))?;
-        let first = read_up_to(&mut file, 512).map_err(unreadable(path))?;
+        let mut file = File::open(path).map_err(read_error_for(path))?;
+        let first = read_up_to(&mut file, 512).map_err(read_error_for(path))?;
         if first == first_block() {
             return read_head(path, Cursor::new(first).chain(file));
         }
@@ -47,7 +47,8 @@ pub(super) fn contents(path: &Path) -> Result<BundleContents, SourceError> {
 fn read_head(path: &Path, mut input: impl Read) -> Result<BundleContents, SourceError> {
     let mut reader = BundleReader::new(ImportMode::Artifacts);
     loop {
-        reader.feed(read_up_to(&mut input, reader.wanted() as u64).map_err(unreadable(path))?)?;
+        reader
+            .feed(read_up_to(&mut input, reader.wanted() as u64).map_err(read_error_for(path))?)?;
         if let Some(contents) = reader.take_contents() {
             return Ok(contents);
         }
@@ -57,7 +58,7 @@ fn read_head(path: &Path, mut input: impl Read) -> Result<BundleContents, Source
 /// Opens a bundle that is read from a pipe. A bundle written by `export` is streamed. Any other archive may have its index at the end, so
 /// it is first copied to a temporary file.
 fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource, SourceError> {
-    let first = read_up_to(&mut pipe, 512).map_err(unreadable(path))?;
+    let first = read_up_to(&mut pipe, 512).map_err(read_error_for(path))?;
     let is_export = first == first_block();
     let mut pipe = Cursor::new(first).chain(pipe);
     if is_export {
@@ -66,7 +67,7 @@ fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource
     let spool = tempfile::tempfile().map_err(SourceError::Spool)?;
     let pipe = std::cell::RefCell::new(&mut pipe);
     let read = |len| {
-        let bytes = read_up_to(&mut *pipe.borrow_mut(), len).map_err(unreadable(path))?;
+        let bytes = read_up_to(&mut *pipe.borrow_mut(), len).map_err(read_error_for(path))?;
         (&spool).write_all(&bytes).map(|()| bytes).map_err(SourceError::Spool)
     };
     let skip = |len| {
@@ -74,7 +75,7 @@ fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource
         copied.map(drop).map_err(SourceError::Spool)
     };
     let places = scan(read, skip)?;
-    in_file(path, spool, &places)
+    open_scanned_file(path, spool, &places)
 }
 
 fn scan(
@@ -109,13 +110,17 @@ fn scan(
     }
 }
 
-fn in_file(path: &Path, file: File, places: &EntryPlaces) -> Result<BundleSource, SourceError> {
+fn open_scanned_file(
+    path: &Path,
+    file: File,
+    places: &EntryPlaces,
+) -> Result<BundleSource, SourceError> {
     let read = |name: &EntryName| {
         let read = |&(at, len): &(u64, u64)| {
             (&file).seek(SeekFrom::Start(at))?;
             read_up_to(&mut &file, len.min(MAX_DOCUMENT_BYTES + 1))
         };
-        places.get(name).map(read).transpose().map_err(unreadable(path))
+        places.get(name).map(read).transpose().map_err(read_error_for(path))
     };
     let required = |name: EntryName| {
         read(&name)?.ok_or_else(|| SourceError::from(BundleError::Missing(name.to_string())))

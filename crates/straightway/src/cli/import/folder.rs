@@ -5,7 +5,7 @@ use straightway_mirrors::bundle::{
     BundleContents, BundleError, EntryName, ImportMode, check_marker,
 };
 
-use super::scan::{FolderScan, document, len_of};
+use super::scan::{FolderScan, len_of, read_document};
 use super::source::{BundleSource, SourceError, check_blobs};
 use super::{hub_cache, own_model};
 
@@ -17,12 +17,12 @@ pub(super) fn open(
     scan: &mut FolderScan,
 ) -> Result<BundleSource, SourceError> {
     if let Some(name) = name {
-        if !hub_cache::repositories(folder)?.is_empty() {
+        if !hub_cache::find_repositories(folder)?.is_empty() {
             return Err(SourceError::CacheAsModel(folder.to_owned()));
         }
         return own_model::open(folder, name, scan);
     }
-    match document(&folder.join(EntryName::Marker.to_string()))? {
+    match read_document(&folder.join(EntryName::Marker.to_string()))? {
         Some(_) if mode == ImportMode::Artifacts => {
             Err(SourceError::PublishedLayout(folder.to_owned()))
         }
@@ -37,9 +37,9 @@ pub(super) fn open(
 fn open_layout(folder: &Path) -> Result<BundleSource, SourceError> {
     let path_of = |hex: &str| folder.join(EntryName::Blob(hex.to_owned()).to_string());
     let name = EntryName::Index.to_string();
-    let index = document(&folder.join(&name))?.ok_or(BundleError::Missing(name))?;
+    let index = read_document(&folder.join(&name))?.ok_or(BundleError::Missing(name))?;
     let contents =
-        BundleContents::read(index, ImportMode::Blobs, |blob| document(&path_of(&blob.hex)))?;
+        BundleContents::read(index, ImportMode::Blobs, |blob| read_document(&path_of(&blob.hex)))?;
     check_blobs(&contents, |hex| len_of(&path_of(hex)))?;
     let paths = contents.blobs.iter().map(|blob| (blob.hex.clone(), path_of(&blob.hex))).collect();
     Ok(BundleSource::Folder(contents, paths))

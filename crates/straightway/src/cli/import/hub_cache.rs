@@ -9,14 +9,14 @@ use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, is_p
 use straightway_mirrors::{Algorithm, Digest};
 
 use super::card;
-use super::scan::{FolderScan, FoundFile, children, document, name_of};
-use super::source::{BundleSource, SourceError, unreadable};
+use super::scan::{FolderScan, FoundFile, children, name_of, read_document};
+use super::source::{BundleSource, SourceError, read_error_for};
 
 const KIND: RecordKind = RecordKind::HuggingFace;
 /// Maximum number of files per bundle manifest, which keeps the manifest below its size limit.
-const FILES_AT_ONCE: usize = 10_000;
+const MAX_FILES_PER_MANIFEST: usize = 10_000;
 /// Names of files that file managers leave behind.
-const IGNORED: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
+const IGNORED_NAMES: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
 
 /// One commit in a Hugging Face cache folder: a record with the commit's file list, and the files actually found on disk.
 type Snapshot = (ArtifactRecord, Vec<FoundFile>);
@@ -40,7 +40,7 @@ pub(super) fn open(
     mode: ImportMode,
     scan: &mut FolderScan,
 ) -> Result<BundleSource, SourceError> {
-    let repositories = repositories(folder)?;
+    let repositories = find_repositories(folder)?;
     let mut all = Vec::new();
     if repositories.is_empty() {
         return Err(SourceError::UnknownFolder(folder.to_owned()));
@@ -50,7 +50,7 @@ pub(super) fn open(
             scan.leave_out(&path, "its name is not that of a repository");
             continue;
         }
-        let mut snapshots = snapshots(&path, &repository, scan)?;
+        let mut snapshots = list_snapshots(&path, &repository, scan)?;
         if mode == ImportMode::Blobs {
             // The hub knows a small file by git's SHA-1, so a mirror stores it beside its path in a snapshot.
             for (model, found) in &mut snapshots {
@@ -62,11 +62,11 @@ pub(super) fn open(
                     None => false,
                 });
             }
-            snapshots.extend(large_files(&path, &repository, scan)?);
+            snapshots.extend(list_large_files(&path, &repository, scan)?);
         }
         all.extend(snapshots);
     }
-    scan.announce(all.iter().flat_map(|(_, found)| found));
+    scan.set_progress_total(all.iter().flat_map(|(_, found)| found));
     let mut models = Vec::new();
     for (mut model, found) in all {
         let listed = std::mem::replace(&mut model.files, scan.check(&found));
@@ -75,20 +75,20 @@ pub(super) fn open(
             file.entry = entries.get(&file.name).and_then(|entry| (*entry).clone());
         }
         if mode == ImportMode::Artifacts {
-            model.description = card::description(&found, scan);
+            model.description = card::read_description(&found, scan);
         }
         let sound: HashSet<_> = model.files.iter().map(|file| file.name.clone()).collect();
         model.files.extend(listed.into_iter().filter(|file| !sound.contains(&file.name)));
         models.push(model);
     }
-    scan.bundle(folder, models)
+    scan.build_bundle(folder, models)
 }
 
 /// Finds the cached repositories and returns each one's path and name. `folder` may be `HF_HOME`, `HF_HUB_CACHE` or a single repository's
 /// folder.
-pub(super) fn repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, SourceError> {
-    let top = folder.canonicalize().map_err(unreadable(folder))?;
-    let below = |path: &Path| children(path).map_err(unreadable(path));
+pub(super) fn find_repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, SourceError> {
+    let top = folder.canonicalize().map_err(read_error_for(folder))?;
+    let below = |path: &Path| children(path).map_err(read_error_for(path));
     let paths = [below(&top)?, below(&top.join("hub"))?, vec![top]].concat();
     let folders = paths.into_iter().filter(|path| path.is_dir());
     Ok(folders.filter_map(|path| repository_of(&path).map(|name| (path, name))).collect())
@@ -96,7 +96,7 @@ pub(super) fn repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, Sour
 
 /// Lists the files in a repository's `blobs` folder whose name is a SHA-256 digest, which excludes unfinished downloads. Splits the list
 /// into groups that each fit in one bundle manifest.
-fn large_files(
+fn list_large_files(
     folder: &Path,
     repository: &str,
     scan: &mut FolderScan,
@@ -111,17 +111,17 @@ fn large_files(
         // They are found by their SHA-256 alone, so any commit will do.
         let model =
             ArtifactRecord::new(KIND, repository.to_owned(), format!("{:040}", parts.len()));
-        parts.push((model, files.split_off(files.len().saturating_sub(FILES_AT_ONCE))));
+        parts.push((model, files.split_off(files.len().saturating_sub(MAX_FILES_PER_MANIFEST))));
     }
     Ok(parts)
 }
 
-fn snapshots(
+fn list_snapshots(
     folder: &Path,
     repository: &str,
     scan: &mut FolderScan,
 ) -> Result<Vec<Snapshot>, SourceError> {
-    let refs = refs(folder, scan)?;
+    let refs = read_refs(folder, scan)?;
     let mut all = Vec::new();
     for snapshot in scan.readable_children(&folder.join("snapshots")) {
         let commit = name_of(&snapshot);
@@ -130,11 +130,12 @@ fn snapshots(
         }
         let mut model = ArtifactRecord::new(KIND, repository.to_owned(), commit.to_owned());
         model.tags.extend(refs.get(commit).into_iter().flatten().cloned());
-        let listed = tree(folder, &snapshot);
+        let listed = read_file_list(folder, &snapshot);
         let mut found = scan.list(&snapshot, is_ignored)?;
         found.retain_mut(|file| {
             // On a file system without links, the client puts the file itself there.
-            let linked = fs::read_link(&file.path).ok().and_then(|blob| digest_in(name_of(&blob)));
+            let linked =
+                fs::read_link(&file.path).ok().and_then(|blob| parse_digest(name_of(&blob)));
             let known = listed.as_ref().and_then(|all| all.get(&file.name));
             file.promised = linked.or_else(|| known.map(|recorded| recorded.digest.clone()));
             known.is_some() || listed.is_none()
@@ -146,14 +147,14 @@ fn snapshots(
 }
 
 /// Reads a repository's `refs` folder, and maps each commit hash to the branches and tags that point to it.
-fn refs(
+fn read_refs(
     folder: &Path,
     scan: &mut FolderScan,
 ) -> Result<BTreeMap<String, Vec<String>>, SourceError> {
     let rules = KIND.rules();
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for FoundFile { name, path, .. } in scan.list(&folder.join("refs"), is_ignored)? {
-        let text = document(&path).ok().flatten().unwrap_or_default();
+        let text = read_document(&path).ok().flatten().unwrap_or_default();
         let commit = str::from_utf8(text.trim_ascii()).unwrap_or_default();
         if !rules.is_version(commit) {
             scan.leave_out(&path, "it names no commit");
@@ -165,12 +166,12 @@ fn refs(
 }
 
 /// Reads the complete file list of a snapshot's commit, keyed by file name. `None` if the client has not cached a usable list.
-fn tree(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>> {
+fn read_file_list(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>> {
     let path = folder.join("trees").join(format!("{}.json", name_of(snapshot)));
-    let CachedTree { files } = serde_json::from_slice(&document(&path).ok()??).ok()?;
+    let CachedTree { files } = serde_json::from_slice(&read_document(&path).ok()??).ok()?;
     let listed = |(name, entry): (String, TreeEntry)| {
         let digest =
-            digest_in(&entry.lfs_sha256.unwrap_or(entry.blob_id)).filter(|_| is_path(&name))?;
+            parse_digest(&entry.lfs_sha256.unwrap_or(entry.blob_id)).filter(|_| is_path(&name))?;
         let is_omitted = snapshot.join(&name).symlink_metadata().is_err();
         let with_hash = entry.xet_hash.map(|hash| {
             [("xetHash".to_owned(), serde_json::Value::from(hash))].into_iter().collect()
@@ -188,10 +189,10 @@ fn tree(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>
 }
 
 fn is_ignored(path: &Path) -> bool {
-    IGNORED.contains(&name_of(path))
+    IGNORED_NAMES.contains(&name_of(path))
 }
 
-fn digest_in(digits: &str) -> Option<Digest> {
+fn parse_digest(digits: &str) -> Option<Digest> {
     [Algorithm::Sha256, Algorithm::GitSha1]
         .into_iter()
         .find_map(|algorithm| Digest::from_hex(algorithm, digits))

@@ -11,7 +11,7 @@ use super::source::{SourceError, read_up_to};
 use super::weights::{BYTE_ORDER_MARK, StatedLength, shards_in, stated_length};
 
 /// The first bytes of a Git LFS pointer file. Cloning without Git LFS leaves such pointers in place of the large files.
-const POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
+const LFS_POINTER_START: &[u8] = b"version https://git-lfs.github.com/spec/";
 const MAX_POINTER_BYTES: u64 = 1024;
 /// The magic bytes at the start of a zip archive, which is the format of a PyTorch checkpoint.
 const ZIP_START: &[u8] = b"PK\x03\x04";
@@ -24,10 +24,10 @@ const PICKLE_START: &[u8] = b"\x80";
 const WEIGHT_EXTENSIONS: &str =
     "safetensors bin pt pth ckpt gguf onnx h5 msgpack npz ot pb tflite keras nemo pdparams engine";
 /// Name prefixes of training state files. These files have the same extensions as model weights, but must not count as weights.
-const TRAINING_STATE: [&str; 5] =
+const TRAINING_STATE_PREFIXES: [&str; 5] =
     ["training_args", "optimizer", "scheduler", "scaler", "rng_state"];
 /// Maximum number of files listed in the error message for a broken model.
-const MAX_NAMED: usize = 200;
+const MAX_LISTED_FILES: usize = 200;
 
 /// The length of each file, by its name in the model.
 pub(super) type FileLengths = BTreeMap<String, u64>;
@@ -56,16 +56,16 @@ struct Inspection<'a> {
 pub(super) fn inspect(folder: &Path, files: &FileLengths) -> Result<Vec<String>, SourceError> {
     let judged = files.iter().filter_map(|(name, len)| {
         let unread = |error: io::Error| Some(Finding::Doubt(format!("cannot be read ({error})")));
-        Some((name.clone(), judge_file(folder, name, *len).unwrap_or_else(unread)?))
+        Some((name.clone(), check_file(folder, name, *len).unwrap_or_else(unread)?))
     });
     let mut inspection =
         Inspection { folder, files, findings: judged.collect(), shards: BTreeSet::new() };
     for name in files.keys().filter(|name| !is_hidden(name)) {
         inspection.read_index(name);
     }
-    inspection.count_series();
+    inspection.check_shard_series();
     inspection.check_torch_shards();
-    inspection.look_for_weights();
+    inspection.check_weights_exist();
     inspection.verdict()
 }
 
@@ -82,7 +82,7 @@ impl Inspection<'_> {
         }
         let file = File::open(self.folder.join(name)).map_err(serde_json::Error::io);
         let shards: Vec<_> = match file.and_then(shards_in) {
-            Ok(shards) => shards.iter().map(|shard| beside(name, shard)).collect(),
+            Ok(shards) => shards.iter().map(|shard| sibling_path(name, shard)).collect(),
             Err(error) => {
                 let why = format!("is no index in JSON and UTF-8 ({error})");
                 let finding = match extension(stem) {
@@ -114,12 +114,12 @@ impl Inspection<'_> {
     /// absent, as they are after downloading only `*.json` and `*.safetensors`.
     fn has_preferred_weights(&self, index: &str, stem: &str) -> bool {
         if index.ends_with(".safetensors.index.json") {
-            return self.is_sound_safetensors(stem);
+            return self.is_valid_safetensors(stem);
         }
         self.files.keys().any(|name| {
             parent(name) == parent(index)
                 && ["model", model_stem(index)].contains(&model_stem(name))
-                && self.is_sound_safetensors(name)
+                && self.is_valid_safetensors(name)
         })
     }
 
@@ -128,7 +128,7 @@ impl Inspection<'_> {
     fn check_torch_shards(&mut self) {
         for name in self.shards.iter().filter(|name| self.files.contains_key(*name)) {
             if matches!(extension(name), "bin" | "pt" | "pth")
-                && let Ok(start) = self.start_of(name, ZIP_START.len() as u64)
+                && let Ok(start) = self.read_start(name, ZIP_START.len() as u64)
                 && !start.starts_with(ZIP_START)
                 && !start.starts_with(PICKLE_START)
             {
@@ -139,7 +139,7 @@ impl Inspection<'_> {
     }
 
     /// Reports each model configuration file that has no weight files in or below its folder.
-    fn look_for_weights(&mut self) {
+    fn check_weights_exist(&mut self) {
         let weights = self.files.keys().filter(|name| is_weights(name));
         let folders: BTreeSet<_> = weights.flat_map(|name| Path::new(name).ancestors()).collect();
         for name in self.files.keys().filter(|name| !is_hidden(name)) {
@@ -153,7 +153,7 @@ impl Inspection<'_> {
     fn describes_model(&self, name: &str) -> bool {
         match base_name(name) {
             "adapter_config.json" => true,
-            "config.json" => self.start_of(name, MAX_DOCUMENT_BYTES).is_ok_and(|bytes| {
+            "config.json" => self.read_start(name, MAX_DOCUMENT_BYTES).is_ok_and(|bytes| {
                 let text = String::from_utf8_lossy(&bytes);
                 text.contains("\"model_type\"") || text.contains("\"architectures\"")
             }),
@@ -161,11 +161,11 @@ impl Inspection<'_> {
         }
     }
 
-    fn start_of(&self, name: &str, len: u64) -> io::Result<Vec<u8>> {
+    fn read_start(&self, name: &str, len: u64) -> io::Result<Vec<u8>> {
         read_up_to(&mut File::open(self.folder.join(name))?, len)
     }
 
-    fn is_sound_safetensors(&self, name: &str) -> bool {
+    fn is_valid_safetensors(&self, name: &str) -> bool {
         extension(name) == "safetensors"
             && self.files.contains_key(name)
             && !self.findings.contains_key(name)
@@ -173,21 +173,21 @@ impl Inspection<'_> {
 
     /// Checks for missing files among numbered shards that no index file lists. An interrupted copy can lack the index, because its name
     /// sorts after the shards.
-    fn count_series(&mut self) {
+    fn check_shard_series(&mut self) {
         let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
         for name in
             self.files.keys().filter(|name| !is_hidden(name) && !self.shards.contains(*name))
         {
-            if let Some((series, number)) = Series::of(name) {
+            if let Some((series, number)) = Series::parse(name) {
                 all.entry(series).or_default().insert(number, name);
             }
         }
         for (series, present) in all {
             let Some((lowest, first)) = present.first_key_value() else { continue };
             // Beside other weights, they may be the remains of an earlier checkpoint.
-            let is_model = self.is_sound_safetensors(first)
+            let is_model = self.is_valid_safetensors(first)
                 && !self.shards.iter().any(|shard| parent(shard) == parent(first))
-                && !self.is_sound_safetensors(&format!("{}.safetensors", series.prefix));
+                && !self.is_valid_safetensors(&format!("{}.safetensors", series.prefix));
             // Datasets count from 0, and models from 1.
             let numbers = (usize::from(*lowest > 0)..).take(series.total);
             let mut absent = numbers.filter(|number| !present.contains_key(number)).peekable();
@@ -199,7 +199,7 @@ impl Inspection<'_> {
             match absent.peek().copied() {
                 Some(_) if is_model => self.findings.extend(
                     absent
-                        .take(MAX_NAMED)
+                        .take(MAX_LISTED_FILES)
                         .map(|number| (series.name(number), Finding::Fault(why.clone()))),
                 ),
                 Some(number) => {
@@ -241,8 +241,8 @@ impl Inspection<'_> {
         if faults.is_empty() {
             return Ok(warnings);
         }
-        if faults.len() > MAX_NAMED {
-            let more = faults.split_off(MAX_NAMED).len();
+        if faults.len() > MAX_LISTED_FILES {
+            let more = faults.split_off(MAX_LISTED_FILES).len();
             faults.push(format!("and {more} more"));
         }
         Err(SourceError::BrokenModel(self.folder.to_owned(), faults.join("; ")))
@@ -261,7 +261,7 @@ struct Series<'a> {
 
 impl<'a> Series<'a> {
     /// Parses a shard's name into its series and its number. `None` if the name has another form.
-    fn of(name: &'a str) -> Option<(Self, usize)> {
+    fn parse(name: &'a str) -> Option<(Self, usize)> {
         let (beginning, ending) = name.rsplit_once("-of-")?;
         let (prefix, number) = beginning.rsplit_once('-')?;
         let total = ending.split_once('.')?.0.parse().ok()?;
@@ -274,14 +274,14 @@ impl<'a> Series<'a> {
     }
 }
 
-fn judge_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>> {
+fn check_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>> {
     let fault = |why: &str| Some(Finding::Fault(why.to_owned()));
     let doubt = |why: &str| Some(Finding::Doubt(why.to_owned()));
     let cut = |why: &str| Some(Finding::Cut(why.to_owned()));
     let mut file = File::open(folder.join(name))?;
     let start = read_up_to(&mut file, MAX_POINTER_BYTES)?;
     let text = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&start);
-    if len <= MAX_POINTER_BYTES && text.starts_with(POINTER) {
+    if len <= MAX_POINTER_BYTES && text.starts_with(LFS_POINTER_START) {
         return Ok(fault("is only a pointer of Git LFS (run git lfs pull)"));
     }
     Ok(match &*extension(name).to_ascii_lowercase() {
@@ -327,13 +327,17 @@ fn is_configuration(name: &str) -> bool {
 fn is_weights(name: &str) -> bool {
     WEIGHT_EXTENSIONS.split(' ').any(|known| known.eq_ignore_ascii_case(extension(name)))
         && !is_hidden(name)
-        && !TRAINING_STATE.iter().any(|start| base_name(name).starts_with(start))
+        && !TRAINING_STATE_PREFIXES.iter().any(|start| base_name(name).starts_with(start))
 }
 
 /// Strips the folder, shard number, variant and extensions from a file name: `unet/model.fp16.safetensors` gives `model`.
 fn model_stem(name: &str) -> &str {
     let name = base_name(name);
-    Series::of(name).map_or(name, |(series, _)| series.prefix).split('.').next().unwrap_or_default()
+    Series::parse(name)
+        .map_or(name, |(series, _)| series.prefix)
+        .split('.')
+        .next()
+        .unwrap_or_default()
 }
 
 fn base_name(name: &str) -> &str {
@@ -349,7 +353,7 @@ fn parent(name: &str) -> &str {
 }
 
 /// Resolves `path` relative to the folder of the file `name`: `("a/index.json", "b.bin")` gives `"a/b.bin"`.
-fn beside(name: &str, path: &str) -> String {
+fn sibling_path(name: &str, path: &str) -> String {
     let mut parts: Vec<_> = parent(name).split_terminator('/').collect();
     for part in path.split('/').filter(|part| *part != ".") {
         if part != ".." || parts.pop_if(|last| *last != "..").is_none() {

@@ -34,11 +34,11 @@ use super::bundled::line_of;
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
-use super::output::{TransferBar, harmless, print_json, print_line};
-use super::typed_path::typed_path;
+use super::output::{TransferBar, escape_controls, print_json, print_line};
+use super::typed_path::path_parser;
 use crate::client::{Progress as _, authority_of};
 use crate::config::units::human_bytes;
-use crate::shown::counted;
+use crate::shown::count_with_noun;
 
 /// Maximum size of the import report that is read from the node.
 const MAX_REPORT_BYTES: usize = 64 << 20;
@@ -47,16 +47,16 @@ const MAX_REPORT_BYTES: usize = 64 << 20;
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
     /// A bundle, or - for standard input; or a folder with a model, a Hugging Face cache or an OCI image layout
-    #[arg(value_name = "FILE|FOLDER", value_parser = typed_path())]
+    #[arg(value_name = "FILE|FOLDER", value_parser = path_parser())]
     from: PathBuf,
     /// Serve the folder as this model, such as huggingface:acme/my-model, and never ask the service for that name
-    #[arg(long = "as", value_name = "NAME", value_parser = own_model::repository_named)]
+    #[arg(long = "as", value_name = "NAME", value_parser = own_model::parse_repository)]
     own_name: Option<String>,
     /// Serve the models of a Hugging Face cache to all clients, also offline, instead of only storing their files
     #[arg(long, conflicts_with = "own_name")]
     publish: bool,
     /// Also protect the artifacts from eviction, for a time such as 30d or forever
-    #[arg(long, value_name = "TIME|forever", value_parser = keep_time)]
+    #[arg(long, value_name = "TIME|forever", value_parser = validate_keep_time)]
     keep: Option<String>,
     /// Import an update without the versions for which the node lacks files of earlier bundles
     #[arg(long)]
@@ -65,14 +65,14 @@ pub(super) struct ImportArgs {
     #[arg(long, value_name = "ROUTE")]
     route: Option<String>,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
 impl ImportArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let mode = self.mode().map_err(|why| Failure::Error(why.into()))?;
-        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let name = self.from.display().to_string();
         let (source, ScanReport { left_out, warnings }) =
             self.open(mode, global.quiet || global.json).await?;
@@ -95,7 +95,7 @@ impl ImportArgs {
         });
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-tar"))]);
-        let target = self.target(global, mode);
+        let target = self.request_target(global, mode);
         let answer = client.expect_success(Method::POST, &name, &target, headers, Some(body)).await;
         bar.finish();
         if let Ok(error) = failed.try_recv() {
@@ -115,12 +115,12 @@ impl ImportArgs {
         }
         for warning in report["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str)
         {
-            eprintln!("warning: {}", harmless(warning));
+            eprintln!("warning: {}", escape_controls(warning));
         }
         if left_out.is_empty() {
             return Ok(());
         }
-        let bad = counted(left_out.len(), "bad file");
+        let bad = count_with_noun(left_out.len(), "bad file");
         let is_unnamed = self.own_name.is_some() && report["artifacts"][0]["tags"][0].is_null();
         let result = if is_unnamed { ", so main has not moved" } else { "" };
         Err(Failure::Error(
@@ -158,7 +158,7 @@ impl ImportArgs {
         Ok(opening.await??)
     }
 
-    fn target(&self, global: &GlobalOptions, mode: ImportMode) -> String {
+    fn request_target(&self, global: &GlobalOptions, mode: ImportMode) -> String {
         let parameters = [
             ("host", authority_of(&global.url)),
             ("route", self.route.clone()),
@@ -178,12 +178,12 @@ impl ImportArgs {
 pub(super) fn contents_of(
     path: &Path,
 ) -> Result<straightway_mirrors::bundle::BundleContents, Box<dyn std::error::Error + Send + Sync>> {
-    Ok(archive::contents(path)?)
+    Ok(archive::read_contents(path)?)
 }
 
 /// Validates the value of `--keep`. It stays text, because the node parses it again.
-fn keep_time(text: &str) -> Result<String, String> {
-    match crate::warm::keep_time(text) {
+fn validate_keep_time(text: &str) -> Result<String, String> {
+    match crate::warm::parse_keep_time(text) {
         Ok(KeepTime::Millis(_) | KeepTime::Forever) => Ok(text.to_owned()),
         _ => Err("write a time with its unit, such as 12h or 30d, or forever".to_owned()),
     }

@@ -13,10 +13,10 @@ use super::secrets::holds_secrets;
 use super::source::{BundleSource, SourceError};
 
 /// Names of the files and folders in which git, `hf download --local-dir` and file managers keep their state.
-const IGNORED: [&str; 5] = [".git", ".cache", ".DS_Store", "Thumbs.db", "desktop.ini"];
+const IGNORED_NAMES: [&str; 5] = [".git", ".cache", ".DS_Store", "Thumbs.db", "desktop.ini"];
 
 /// Parses the value of `--as`, such as `huggingface:ORG/MODEL`, and returns the repository name.
-pub(super) fn repository_named(typed: &str) -> Result<String, &'static str> {
+pub(super) fn parse_repository(typed: &str) -> Result<String, &'static str> {
     match typed.parse::<ArtifactName>().ok().filter(|name| name.kind.is_hub()) {
         Some(ArtifactName { repository, version: None, .. }) => Ok(repository),
         Some(_) => Err("leave out the revision, because the commit follows from the files"),
@@ -37,9 +37,12 @@ pub(super) fn open(
     }));
     let model = ArtifactRecord::new(RecordKind::HuggingFace, repository, commit_of(&files));
     // A version that lacks a file must not replace a working one. The node gives the branch to the first version anyway.
-    let tags = scan.is_flawless().then(|| HubRequest::MAIN.to_owned()).into_iter().collect();
-    let description = card::description(&found, scan);
-    scan.bundle(folder, vec![ArtifactRecord { tags, files, description, is_own: true, ..model }])
+    let tags = scan.has_no_omissions().then(|| HubRequest::MAIN.to_owned()).into_iter().collect();
+    let description = card::read_description(&found, scan);
+    scan.build_bundle(
+        folder,
+        vec![ArtifactRecord { tags, files, description, is_own: true, ..model }],
+    )
 }
 
 fn list_without_secrets(
@@ -53,7 +56,7 @@ fn list_without_secrets(
             let name = path.strip_prefix(folder).unwrap_or(path).display();
             warnings.push(format!("{name} is left out, because it may hold secrets; if clients need it, copy it to another name"));
         }
-        is_secret || IGNORED.contains(&name_of(path))
+        is_secret || IGNORED_NAMES.contains(&name_of(path))
     })?;
     warnings.sort();
     scan.warn(warnings);
@@ -69,7 +72,7 @@ fn check_model(
     let listed: FileLengths =
         found.iter().filter_map(|file| Some((file.name.clone(), len_of(&file.path)?))).collect();
     let doubts = inspect(folder, &listed)?;
-    scan.announce(found.iter());
+    scan.set_progress_total(found.iter());
     let files = scan.check(found);
     // Hashing takes minutes, in which a shard may be rewritten or turn out to be unreadable.
     let hashed: FileLengths = files.iter().map(|file| (file.name.clone(), file.size)).collect();

@@ -9,8 +9,8 @@ use straightway_mirrors::bundle::{LayoutWriter, MAX_DOCUMENT_BYTES};
 use straightway_mirrors::record::{ArtifactRecord, RecordedFile, encoded_path, is_path};
 use straightway_mirrors::{Algorithm, Digest, Hasher};
 
-use super::source::{BundleSource, READ_BYTES, SourceError, read_up_to, unreadable};
-use crate::cli::output::{TransferBar, harmless};
+use super::source::{BundleSource, READ_BYTES, SourceError, read_error_for, read_up_to};
+use crate::cli::output::{TransferBar, escape_controls};
 use crate::client::Progress as _;
 
 /// Maximum number of files and folders to scan. A bundle cannot hold more.
@@ -67,15 +67,15 @@ impl FolderScan {
         self.report.warnings.extend(warnings);
     }
 
-    pub(super) fn is_flawless(&self) -> bool {
+    pub(super) fn has_no_omissions(&self) -> bool {
         self.report.left_out.is_empty()
     }
 
     pub(super) fn leave_out(&mut self, path: &Path, why: impl Display) {
         let path = path.display().to_string();
-        let warning = harmless(&format!("{path} is left out: {why}"));
+        let warning = escape_controls(&format!("{path} is left out: {why}"));
         if self.report.left_out.insert(path, why.to_string()).is_none() {
-            self.bar.beside(|| eprintln!("warning: {warning}"));
+            self.bar.suspend(|| eprintln!("warning: {warning}"));
         }
     }
 
@@ -125,7 +125,7 @@ impl FolderScan {
     }
 
     /// Sets the progress bar's length to the total size of `files`.
-    pub(super) fn announce<'a>(&self, files: impl Iterator<Item = &'a FoundFile>) {
+    pub(super) fn set_progress_total<'a>(&self, files: impl Iterator<Item = &'a FoundFile>) {
         self.bar.total(files.filter_map(|file| len_of(&file.path)).fold(0, u64::saturating_add));
     }
 
@@ -138,7 +138,7 @@ impl FolderScan {
     }
 
     /// Builds a bundle from `models`, skipping any model that has no successfully hashed file.
-    pub(super) fn bundle(
+    pub(super) fn build_bundle(
         &mut self,
         folder: &Path,
         models: Vec<ArtifactRecord>,
@@ -218,7 +218,7 @@ pub(super) fn len_of(path: &Path) -> Option<u64> {
 
 /// Reads a small metadata file. Stops one byte past the size limit, so that an oversized file can be detected. Returns `None` if `path` is
 /// not a regular file.
-pub(super) fn document(path: &Path) -> Result<Option<Vec<u8>>, SourceError> {
+pub(super) fn read_document(path: &Path) -> Result<Option<Vec<u8>>, SourceError> {
     let read = |_| read_up_to(&mut File::open(path)?, MAX_DOCUMENT_BYTES + 1);
-    len_of(path).map(read).transpose().map_err(unreadable(path))
+    len_of(path).map(read).transpose().map_err(read_error_for(path))
 }

@@ -7,12 +7,12 @@ use super::source::read_up_to;
 
 /// Space-separated, lowercase names of files and folders that usually hold secrets. They also match with a suffix, as in `.env.local` and
 /// `.netrc~`.
-const STEMS: &str = ".env .envrc .secret .secrets .token .hf_token .huggingface .kaggle .netrc _netrc .git-credentials \
+const SECRET_NAME_STEMS: &str = ".env .envrc .secret .secrets .token .hf_token .huggingface .kaggle .netrc _netrc .git-credentials \
     .npmrc .pypirc .pgpass .htpasswd .vault-token .ssh .gnupg .aws .azure .boto .s3cfg .kube .docker .dockercfg \
     .bash_history .zsh_history .python_history id_rsa id_dsa id_ecdsa id_ed25519 stored_tokens kaggle.json rclone.conf \
     credentials.json application_default_credentials.json secrets.json secrets.toml secrets.yaml secrets.yml";
 /// Names of credential files that must match exactly, because a prefix match would also catch files such as `tokenizer.json`.
-const FILE_NAMES: [&str; 4] = ["token", "credentials", "hf_token", "hf_token.txt"];
+const SECRET_FILE_NAMES: [&str; 4] = ["token", "credentials", "hf_token", "hf_token.txt"];
 const JSON_PREFIXES: [&str; 2] = ["client_secret", "service-account"];
 const SECRET_EXTENSIONS: [&str; 4] = ["env", "p12", "pfx", "ppk"];
 /// Extensions that mark a credentials file as safe to share, as in `.env.example`.
@@ -31,10 +31,10 @@ pub(super) fn holds_secrets(path: &Path) -> bool {
 fn is_secret(path: &Path) -> bool {
     let name = name_of(path).to_ascii_lowercase();
     let (_, extension) = name.rsplit_once('.').unwrap_or_default();
-    let mut rests = STEMS.split(' ').filter_map(|stem| name.strip_prefix(stem));
+    let mut rests = SECRET_NAME_STEMS.split(' ').filter_map(|stem| name.strip_prefix(stem));
     let has_stem = rests.any(|rest| rest.is_empty() || rest.starts_with(['.', '-', '_', '~', ' ']));
     has_stem && !PUBLIC_EXTENSIONS.contains(&extension)
-        || FILE_NAMES.contains(&name.as_str()) && !path.is_dir()
+        || SECRET_FILE_NAMES.contains(&name.as_str()) && !path.is_dir()
         || extension == "json" && JSON_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         || SECRET_EXTENSIONS.contains(&extension)
         || KEY_EXTENSIONS.contains(&extension) && has_private_key(path)

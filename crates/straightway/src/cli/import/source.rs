@@ -66,16 +66,16 @@ impl BundleSource {
     pub(super) fn send(self, to: &Sender<Bytes>) -> Result<(), SourceError> {
         match self {
             Self::Stream(path, mut input) => {
-                copy(&mut input, u64::MAX, to).map(drop).map_err(unreadable(&path))
+                copy(&mut input, u64::MAX, to).map(drop).map_err(read_error_for(&path))
             }
             Self::Archive(path, contents, file, offsets) => send_all(&contents, to, |hex| {
                 let at = SeekFrom::Start(*offsets.get(hex).ok_or(BundleError::Cut)?);
                 let file = file.try_clone().and_then(|mut file| file.seek(at).map(|_| file));
-                Ok((&path, file.map_err(unreadable(&path))?))
+                Ok((&path, file.map_err(read_error_for(&path))?))
             }),
             Self::Folder(contents, paths) => send_all(&contents, to, |hex| {
                 let path = paths.get(hex).ok_or(BundleError::Cut)?;
-                Ok((path, File::open(path).map_err(unreadable(path))?))
+                Ok((path, File::open(path).map_err(read_error_for(path))?))
             }),
         }
     }
@@ -96,7 +96,9 @@ fn send_all<'a>(
             return Ok(());
         }
         let (path, mut file) = open(&blob.hex)?;
-        if copy(&mut file, blob.len, to).map_err(unreadable(path))? != blob.len && !to.is_closed() {
+        if copy(&mut file, blob.len, to).map_err(read_error_for(path))? != blob.len
+            && !to.is_closed()
+        {
             return Err(SourceError::Changed(path.clone()));
         }
     }
@@ -125,7 +127,7 @@ pub(super) fn read_up_to(from: &mut impl Read, len: u64) -> io::Result<Vec<u8>> 
     Ok(bytes)
 }
 
-pub(super) fn unreadable(path: &Path) -> impl Fn(io::Error) -> SourceError {
+pub(super) fn read_error_for(path: &Path) -> impl Fn(io::Error) -> SourceError {
     |error| SourceError::Read(path.to_owned(), error)
 }
 

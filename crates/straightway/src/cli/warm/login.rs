@@ -15,7 +15,7 @@ const REGISTRY_VARIABLE: &str = "STRAIGHTWAY_LOGIN";
 /// Returns the `Authorization` header for downloading models from a hub, if the user has a token.
 pub(super) fn for_hub() -> Result<Option<HeaderValue>, ConfigError> {
     let Some(text) = variable(HUB_VARIABLE) else { return Ok(None) };
-    header(HUB_VARIABLE, &read(HUB_VARIABLE, &text)?.to_header()).map(Some)
+    header(HUB_VARIABLE, &parse_credentials(HUB_VARIABLE, &text)?.to_header()).map(Some)
 }
 
 /// Returns the `Authorization` header for pulling images from a registry, if the user has credentials.
@@ -28,14 +28,14 @@ pub(super) fn for_registry(file: Option<&Path>) -> Result<Option<HeaderValue>, C
         (None, Some(text)) => (REGISTRY_VARIABLE, text),
         (None, None) => return Ok(None),
     };
-    let login = read(key, &text)?;
+    let login = parse_credentials(key, &text)?;
     if let Credentials::Token(_) = login {
         return Err(ConfigError::Value { key, message: "write USER:PASSWORD on one line".into() });
     }
     header(key, &login.to_header()).map(Some)
 }
 
-fn read<'a>(key: &'static str, text: &'a str) -> Result<Credentials<'a>, ConfigError> {
+fn parse_credentials<'a>(key: &'static str, text: &'a str) -> Result<Credentials<'a>, ConfigError> {
     Credentials::read(text).map_err(|why| ConfigError::Value { key, message: format!("it {why}") })
 }
 

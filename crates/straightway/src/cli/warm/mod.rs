@@ -15,12 +15,12 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::list_file::ListFiles;
 use super::listeners;
-use super::output::{TransferBar, harmless, print_error, print_json, print_line};
-use super::typed_path::typed_path;
+use super::output::{TransferBar, escape_controls, print_error, print_json, print_line};
+use super::typed_path::path_parser;
 use crate::config::options::ConfigError;
 use crate::config::units::clean;
-use crate::shown::harmless_json;
-use crate::warm::{HttpTransport, keep_time};
+use crate::shown::escape_json_controls;
+use crate::warm::{HttpTransport, parse_keep_time};
 
 /// Arguments of `warm`.
 #[derive(Debug, Args)]
@@ -34,7 +34,7 @@ pub(super) struct WarmArgs {
     #[command(flatten)]
     files: ListFiles,
     /// Also protect it from eviction, for a time such as 30d or forever; 0 releases it. Needs the admin listener
-    #[arg(long, value_name = "TIME|forever|0", value_parser = keep_time)]
+    #[arg(long, value_name = "TIME|forever|0", value_parser = parse_keep_time)]
     keep: Option<KeepTime>,
     /// Only the files of models, Python releases and buckets that match this pattern, such as '*.safetensors'; repeatable
     #[arg(long, value_name = "GLOB")]
@@ -55,7 +55,7 @@ pub(super) struct WarmArgs {
         long,
         env = "STRAIGHTWAY_LOGIN_FILE",
         value_name = "FILE",
-        value_parser = typed_path(),
+        value_parser = path_parser(),
         help = "File with USER:PASSWORD for the registry of images [default: the variable STRAIGHTWAY_LOGIN]. Models are asked for with HF_TOKEN"
     )]
     login_file: Option<PathBuf>,
@@ -63,7 +63,7 @@ pub(super) struct WarmArgs {
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
     /// File with the node's bearer token, for --keep, or if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 
@@ -75,7 +75,7 @@ struct Terminal<'a> {
 
 impl WarmArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let client = HttpTransport(listeners::data_to_read(global, self.token_file.as_ref())?);
+        let client = HttpTransport(listeners::data_read_client(global, self.token_file.as_ref())?);
         let read = |text: &str| WarmTarget::read(clean(text), &client);
         let typed: Result<Vec<_>, _> = self.targets.iter().map(|text| read(text)).collect();
         let mut targets = typed.map_err(|message| ConfigError::Value { key: "warm", message })?;
@@ -85,7 +85,7 @@ impl WarmArgs {
         let options = self.options(&targets, &client)?;
         let keeping = match self.keep {
             Some(time) => Some((
-                HttpTransport(listeners::admin(global, self.token_file.as_ref()).await?),
+                HttpTransport(listeners::admin_client(global, self.token_file.as_ref()).await?),
                 time,
             )),
             None => None,
@@ -106,9 +106,10 @@ impl WarmArgs {
         }
         // A keep says by itself which files were chosen.
         if let Some(choice) = warming.choice().filter(|_| keeping.is_none()) {
-            let admin = listeners::admin(global, self.token_file.as_ref()).await.map(HttpTransport);
+            let admin =
+                listeners::admin_client(global, self.token_file.as_ref()).await.map(HttpTransport);
             let noted = match admin {
-                Ok(admin) => admin.choose(&choice).await.map_err(Failure::from),
+                Ok(admin) => admin.report_choice(&choice).await.map_err(Failure::from),
                 Err(failure) => Err(failure),
             };
             if let Err(Failure::Error(cause)) = noted {
@@ -119,7 +120,7 @@ impl WarmArgs {
         if global.json {
             print_json(&summary)?;
         } else if !global.quiet {
-            summary.keep_lines().try_for_each(|line| print_line(&harmless(&line)))?;
+            summary.keep_lines().try_for_each(|line| print_line(&escape_controls(&line)))?;
             print_line(&summary.to_string())?;
         }
         if summary.is_success() { Ok(()) } else { Err(Failure::Printed) }
@@ -187,7 +188,7 @@ impl WarmObserver for Terminal<'_> {
         let mut bar = self.bar.lock();
         bar.finish();
         *bar = match bytes {
-            Some(bytes) => TransferBar::of_many(files, bytes, self.global.quiet),
+            Some(bytes) => TransferBar::for_files(files, bytes, self.global.quiet),
             None => TransferBar::new(&format!("{files} files"), self.global.quiet),
         };
     }
@@ -197,17 +198,17 @@ impl WarmObserver for Terminal<'_> {
     }
 
     fn fail(&self, error: &WarmError) {
-        self.bar.lock().beside(|| print_error(error, self.global.json));
+        self.bar.lock().suspend(|| print_error(error, self.global.json));
     }
 
     fn warn(&self, text: &str) {
         let line = match self.global {
             GlobalOptions { quiet: true, .. } => return,
             GlobalOptions { json: true, .. } => {
-                harmless_json(&serde_json::json!({ "warning": text }).to_string())
+                escape_json_controls(&serde_json::json!({ "warning": text }).to_string())
             }
-            _ => format!("warning: {}", harmless(text)),
+            _ => format!("warning: {}", escape_controls(text)),
         };
-        self.bar.lock().beside(|| eprintln!("{line}"));
+        self.bar.lock().suspend(|| eprintln!("{line}"));
     }
 }

@@ -51,23 +51,23 @@ impl<'a> ConfigFindings<'a> {
     }
 
     /// Records an error at the byte range `at` of the file.
-    pub(super) fn wrong(&mut self, at: &Range<usize>, message: impl Into<String>) {
-        self.note(at, message.into(), false, None);
+    pub(super) fn add_error(&mut self, at: &Range<usize>, message: impl Into<String>) {
+        self.add_finding(at, message.into(), false, None);
     }
 
     /// Records that the value of a setting is wrong.
-    pub(super) fn wrong_setting(&mut self, at: &Range<usize>, name: &str, message: String) {
-        self.note(at, message, false, Some(name.to_owned()));
+    pub(super) fn add_setting_error(&mut self, at: &Range<usize>, name: &str, message: String) {
+        self.add_finding(at, message, false, Some(name.to_owned()));
     }
 
     /// Records a warning at the byte range `at` of the file.
-    pub(super) fn doubtful(&mut self, at: &Range<usize>, message: impl Into<String>) {
-        self.note(at, message.into(), true, None);
+    pub(super) fn add_warning(&mut self, at: &Range<usize>, message: impl Into<String>) {
+        self.add_finding(at, message.into(), true, None);
     }
 
     /// Attributes the errors and warnings at `at` to the setting `name`, so that they are dropped if that setting is overridden.
-    pub(super) fn belong(&mut self, at: &Range<usize>, name: &str) {
-        let place = self.place(at.start);
+    pub(super) fn attribute_to_setting(&mut self, at: &Range<usize>, name: &str) {
+        let place = self.line_and_column(at.start);
         let here = |finding: &&mut ConfigFinding| (finding.line, finding.column) == place;
         self.all
             .iter_mut()
@@ -75,25 +75,25 @@ impl<'a> ConfigFindings<'a> {
             .for_each(|finding| finding.setting = Some(name.to_owned()));
     }
 
-    fn note(
+    fn add_finding(
         &mut self,
         at: &Range<usize>,
         message: String,
         is_warning: bool,
         setting: Option<String>,
     ) {
-        let (line, column) = self.place(at.start);
+        let (line, column) = self.line_and_column(at.start);
         self.all.push(ConfigFinding { line, column, message, is_warning, setting });
     }
 
     /// Returns the number of errors recorded so far, excluding warnings.
-    pub(super) fn errors(&self) -> usize {
+    pub(super) fn error_count(&self) -> usize {
         self.all.iter().filter(|finding| !finding.is_warning).count()
     }
 
     /// Returns the number of the line in which the byte range `at` starts.
     pub(super) fn line(&self, at: &Range<usize>) -> usize {
-        self.place(at.start).0
+        self.line_and_column(at.start).0
     }
 
     /// Returns all errors and warnings, sorted by their position in the file.
@@ -103,7 +103,7 @@ impl<'a> ConfigFindings<'a> {
     }
 
     /// Line and column of an offset in the text.
-    pub(super) fn place(&self, offset: usize) -> (usize, usize) {
+    pub(super) fn line_and_column(&self, offset: usize) -> (usize, usize) {
         let before = self.text.get(..offset).unwrap_or(self.text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)

@@ -2,7 +2,7 @@
 use crate::suggestion::may_suggest;
 
 /// The names that other servers use for our configuration keys, for suggestions after an unknown key.
-const OTHER_NAMES: &[(&str, &[&str])] = &[
+const KEY_SYNONYMS: &[(&str, &[&str])] = &[
     ("host", &["server_name", "hostname", "domain"]),
     ("listen", &["port", "bind", "address"]),
     ("path", &["location", "prefix", "handle", "handle_path"]),
@@ -43,13 +43,13 @@ const OTHER_NAMES: &[(&str, &[&str])] = &[
 ];
 
 /// Builds the error message for an unknown configuration key, suggesting a similar `known` key if possible.
-pub(super) fn unknown(key: &str, known: &[&str]) -> String {
+pub(super) fn unknown_key_message(key: &str, known: &[&str]) -> String {
     let typed = key.to_ascii_lowercase().replace('-', "_");
-    let same = OTHER_NAMES
+    let same = KEY_SYNONYMS
         .iter()
         .find(|(_, names)| names.contains(&typed.as_str()))
         .map(|(name, _)| *name);
-    let meant = same.filter(|name| known.contains(name)).or_else(|| nearest(&typed, known));
+    let meant = same.filter(|name| known.contains(name)).or_else(|| closest_match(&typed, known));
     match meant {
         Some(meant) if !may_suggest(meant) => {
             format!("{key:?} is not known here; see serve --help for the settings")
@@ -60,7 +60,7 @@ pub(super) fn unknown(key: &str, known: &[&str]) -> String {
 }
 
 /// Finds the `known` key that is most similar to `typed`, if it is close enough to suggest a typo.
-fn nearest<'a>(typed: &str, known: &[&'a str]) -> Option<&'a str> {
+fn closest_match<'a>(typed: &str, known: &[&'a str]) -> Option<&'a str> {
     let distance = |name: &str| strsim::osa_distance(typed, name);
     let nearest = known.iter().copied().min_by_key(|name| distance(name))?;
     (distance(nearest) <= nearest.len().div_ceil(4)).then_some(nearest)
@@ -74,7 +74,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_key_leads_to_format(key in mistyped(&["format"])) {
-            assert!(!unknown(&key, &["format", "size"]).contains("\"format\" may be meant"));
+            assert!(!unknown_key_message(&key, &["format", "size"]).contains("\"format\" may be meant"));
         }
     }
 
@@ -87,8 +87,14 @@ mod tests {
             ("proxy-pass", "\"origin\""),
             ("tll", "\"ttl\""),
         ] {
-            assert!(unknown(typed, &known).contains(meant), "{}", unknown(typed, &known));
+            assert!(
+                unknown_key_message(typed, &known).contains(meant),
+                "{}",
+                unknown_key_message(typed, &known)
+            );
         }
-        assert!(unknown("colour", &known).ends_with("known are host, origin, ttl, size"));
+        assert!(
+            unknown_key_message("colour", &known).ends_with("known are host, origin, ttl, size")
+        );
     }
 }

@@ -15,10 +15,10 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::findings::ConfigFindings;
-use super::{keys, kind, note_missing, text, yes_or_no};
+use super::{keys, parse_bool, scalar_to_string, toml_type_name, warn_of_missing_folder};
 use crate::config::settings::{FieldChanges, Network, QueryRule, RouteSettings};
 use crate::config::units::{duration, size};
-use crate::config::values::{host_header, mirror_route};
+use crate::config::values::{mirror_route, parse_host_header};
 
 type Value<'a> = Spanned<DeValue<'a>>;
 
@@ -32,28 +32,28 @@ const KEYS: &[(&str, Reader)] = &[
     }),
     ("path", |route, value, found| {
         let mut read = (route.path.clone(), None);
-        assign(&mut read, value, found, pattern);
+        assign(&mut read, value, found, parse_path_pattern);
         (route.path, route.pattern) = read;
     }),
-    ("origin", origins),
+    ("origin", read_origins),
     // Read before all others, because it sets their defaults.
     ("mirror", |_, _, _| {}),
-    ("next_origin", next_origin),
+    ("next_origin", read_next_origin),
     ("follow_redirects", |route, value, found| {
-        assign(&mut route.follow_redirects, value, found, yes_or_no);
+        assign(&mut route.follow_redirects, value, found, parse_bool);
     }),
     ("allow_hosts", |route, value, found| {
-        for (host, at) in texts(value, found) {
+        for (host, at) in read_strings(value, found) {
             match host.parse() {
                 Ok(host) => route.allow_hosts.push(host),
-                Err(message) => found.wrong(&at, message),
+                Err(message) => found.add_error(&at, message),
             }
         }
     }),
     ("allow", |route, value, found| {
-        let patterns = name_patterns(route, "allow", value, found);
+        let patterns = read_name_patterns(route, "allow", value, found);
         if value.get_ref().as_array().is_some_and(|list| list.is_empty()) {
-            found.doubtful(
+            found.add_warning(
                 &value.span(),
                 "an empty list allows nothing; leave the key out to allow all",
             );
@@ -63,25 +63,25 @@ const KEYS: &[(&str, Reader)] = &[
         }
     }),
     ("deny", |route, value, found| {
-        let patterns = name_patterns(route, "deny", value, found);
+        let patterns = read_name_patterns(route, "deny", value, found);
         if let Some(mirror) = route.mirror.as_mut().filter(|_| !patterns.is_empty()) {
             mirror.rules.get_or_insert_default().deny = patterns;
         }
     }),
-    ("allow_clients", allow_clients),
+    ("allow_clients", read_allow_clients),
     ("web", |route, value, found| {
-        assign(&mut route.web, value, found, |text| yes_or_no(text).map(Some));
+        assign(&mut route.web, value, found, |text| parse_bool(text).map(Some));
     }),
     ("protocol", |route, value, found| {
         assign(&mut route.protocol, value, found, |text| text.parse().map(Some));
     }),
-    ("cache", |route, value, found| assign(&mut route.cache, value, found, cache)),
+    ("cache", |route, value, found| assign(&mut route.cache, value, found, parse_cache)),
     ("ttl", |route, value, found| {
         let lifetime = &mut route.policy.default_lifetime;
         assign(lifetime, value, found, |text| duration(text).map(Some));
     }),
     ("immutable", |route, value, found| {
-        assign(&mut route.immutable, value, found, yes_or_no);
+        assign(&mut route.immutable, value, found, parse_bool);
         if route.immutable {
             route.policy.client_validation_interval = Duration::MAX;
         }
@@ -97,14 +97,16 @@ const KEYS: &[(&str, Reader)] = &[
         assign(&mut route.policy.stale_while_revalidate, value, found, duration);
     }),
     ("host_header", |route, value, found| {
-        assign(&mut route.host_header, value, found, host_header);
+        assign(&mut route.host_header, value, found, parse_host_header);
     }),
     ("rewrite_location", |route, value, found| {
-        assign(&mut route.rewrite_location, value, found, yes_or_no);
+        assign(&mut route.rewrite_location, value, found, parse_bool);
     }),
-    ("query", query),
-    ("ignore_query", |route, value, found| route.query = QueryRule::Without(names(value, found))),
-    ("unkeyed_query", unkeyed_query),
+    ("query", read_query),
+    ("ignore_query", |route, value, found| {
+        route.query = QueryRule::Without(read_names(value, found))
+    }),
+    ("unkeyed_query", read_unkeyed_query),
     // Read together, after all others.
     ("credentials_file", |_, _, _| {}),
     ("s3_region", |_, _, _| {}),
@@ -116,49 +118,54 @@ const KEYS: &[(&str, Reader)] = &[
     ("proxy", |route, value, found| {
         assign(&mut route.proxy, value, found, |text| text.parse().map(Arc::new).map(Some));
     }),
-    ("no_proxy", no_proxy),
-    ("request_headers", |route, value, found| route.request_headers = fields(value, true, found)),
+    ("no_proxy", read_no_proxy),
+    ("request_headers", |route, value, found| {
+        route.request_headers = read_header_changes(value, true, found)
+    }),
     ("response_headers", |route, value, found| {
-        route.response_headers = fields(value, false, found);
+        route.response_headers = read_header_changes(value, false, found);
     }),
     ("keep_set_cookie", |route, value, found| {
-        assign(&mut route.policy.keep_set_cookie, value, found, yes_or_no);
+        assign(&mut route.policy.keep_set_cookie, value, found, parse_bool);
     }),
     ("match_language", |route, value, found| {
-        assign(&mut route.policy.match_language, value, found, yes_or_no);
+        assign(&mut route.policy.match_language, value, found, parse_bool);
     }),
     ("max_object", |route, value, found| {
         assign(&mut route.max_object, value, found, |text| size(text).map(Some));
     }),
     ("fill_connections", |route, value, found| {
         assign(&mut route.fill_connections, value, found, |text| {
-            crate::config::values::fill_connections(text).map(Some)
+            crate::config::values::parse_fill_connections(text).map(Some)
         });
     }),
     ("xet_from", |route, value, found| {
         match route.mirror.as_mut().filter(|mirror| mirror.preset.is_hub()) {
-            Some(mirror) => assign(&mut mirror.xet_from, value, found, mirror::xet_from),
+            Some(mirror) => assign(&mut mirror.xet_from, value, found, mirror::parse_xet_from),
             None => {
-                found.wrong(&value.span(), "xet_from needs mirror = \"huggingface\"; leave it out");
+                found.add_error(
+                    &value.span(),
+                    "xet_from needs mirror = \"huggingface\"; leave it out",
+                );
             }
         }
     }),
     ("connect_timeout", |route, value, found| {
-        assign(&mut route.connect_timeout, value, found, patience);
+        assign(&mut route.connect_timeout, value, found, parse_timeout);
     }),
     ("response_timeout", |route, value, found| {
-        assign(&mut route.response_timeout, value, found, patience);
+        assign(&mut route.response_timeout, value, found, parse_timeout);
     }),
     ("stall_timeout", |route, value, found| {
-        assign(&mut route.stall_timeout, value, found, patience);
+        assign(&mut route.stall_timeout, value, found, parse_timeout);
     }),
 ];
 
 /// The configuration keys allowed in a route without an origin. Such a route changes how uploaded objects are served.
-const OWN_KEYS: &[&str] = &["path", "web", "protocol"];
+const KEYS_WITHOUT_ORIGIN: &[&str] = &["path", "web", "protocol"];
 
 /// The route's configuration keys that only have an effect if the route caches responses.
-const STORING_KEYS: &[&str] = &[
+const CACHING_KEYS: &[&str] = &[
     "ttl",
     "immutable",
     "unkeyed_query",
@@ -172,7 +179,7 @@ const STORING_KEYS: &[&str] = &[
 ];
 
 /// Framing and hop-by-hop headers (RFC 9110 §7.6.1). The configuration cannot change them.
-const OF_CONNECTION: &[&str] = &[
+const CONNECTION_HEADERS: &[&str] = &[
     "connection",
     "content-length",
     "keep-alive",
@@ -184,7 +191,7 @@ const OF_CONNECTION: &[&str] = &[
 ];
 
 /// Request headers that the cache generates from its stored response, so a route must not set them.
-const OF_CACHE: &[&str] =
+const CACHE_MANAGED_HEADERS: &[&str] =
     &["if-match", "if-modified-since", "if-none-match", "if-range", "if-unmodified-since", "range"];
 
 /// Parses one `[[route]]` table and records its problems. The result is valid only if no error was recorded.
@@ -197,7 +204,7 @@ pub(super) fn read(
     let mut route = RouteSettings::new(Vec::new());
     if let Some(name) = table.get("mirror") {
         if let Some(value) = table.get("origin") {
-            origins(&mut route, value, found);
+            read_origins(&mut route, value, found);
         }
         // After a faulty origin, a missing one would be a second finding for the same fault.
         if !route.origins.is_empty() || !table.contains_key("origin") {
@@ -213,41 +220,42 @@ pub(super) fn read(
         if let Some((_, read)) = KEYS.iter().find(|(key, _)| *key == name) {
             read(&mut route, value, found);
         } else if node_keys.contains(&name) {
-            found.wrong(
+            found.add_error(
                 &key.span(),
                 format!("{name:?} is a setting of the node; write it above the first [[route]]"),
             );
         } else {
             let known: Vec<&str> = KEYS.iter().map(|(key, _)| *key).collect();
-            found.wrong(&key.span(), keys::unknown(name, &known));
+            found.add_error(&key.span(), keys::unknown_key_message(name, &known));
         }
     }
-    note_kind(table, at, found);
+    check_route_kind(table, at, found);
     if let Some(file) = table.get("credentials_file").filter(|_| !table.contains_key("s3_region")) {
-        assign(&mut route.credentials, file, found, transport::credentials);
+        assign(&mut route.credentials, file, found, transport::read_credentials);
     }
     bucket::check(&mut route, table, found);
-    transport::tls(&mut route, table, found);
+    transport::read_tls(&mut route, table, found);
     mirror::check(&mut route, table, found);
-    note_idle_keys(&route, table, found);
+    report_unused_keys(&route, table, found);
     if !route.cache {
-        note_storing_keys(table, found);
+        report_caching_keys(table, found);
         // They would still change the fields of responses.
         route.immutable = false;
         route.unkeyed_query = Vec::new();
     }
     if let (Some(_), Some(both)) = (table.get("query"), table.get("ignore_query")) {
-        found.wrong(&both.span(), "query and ignore_query exclude each other; keep one of them");
+        found
+            .add_error(&both.span(), "query and ignore_query exclude each other; keep one of them");
     }
     route
 }
 
 /// Records an error if a route sets none of `origin`, `mirror`, `web` and `protocol`. Otherwise reports `web` and `protocol` in a route
 /// with an origin, and origin-specific keys in a route without an origin.
-fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
+fn check_route_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
     let has_origin = table.contains_key("origin") || table.contains_key("mirror");
     if !has_origin && !table.contains_key("web") && !table.contains_key("protocol") {
-        found.wrong(
+        found.add_error(
             at,
             "the route has no origin; add one, such as origin = \"https://files.example\"",
         );
@@ -256,15 +264,15 @@ fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<
     for (key, _) in table {
         let name: &str = key.get_ref();
         if has_origin && matches!(name, "web" | "protocol") {
-            found.wrong(
+            found.add_error(
                 &key.span(),
                 format!("{name} is for objects of the node itself; leave it out of a route with an origin"),
             );
         } else if !has_origin
             && KEYS.iter().any(|(key, _)| *key == name)
-            && !OWN_KEYS.contains(&name)
+            && !KEYS_WITHOUT_ORIGIN.contains(&name)
         {
-            found.wrong(
+            found.add_error(
                 &key.span(),
                 format!("{name} needs an origin, which this route does not have; add one, or leave it out"),
             );
@@ -273,7 +281,7 @@ fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<
 }
 
 /// Reports configuration keys that have no effect, because another key is missing or overrides them.
-fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
+fn report_unused_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     let follows = route.follow_redirects || table.contains_key("mirror");
     let logs_in =
         route.request_headers.set.iter().any(|(name, _)| name == http::header::AUTHORIZATION);
@@ -283,49 +291,49 @@ fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut Config
         ("credentials_file", logs_in, "beside authorization in request_headers; leave one out"),
     ] {
         if let Some(value) = table.get(key).filter(|_| is_idle && !route.origins.is_empty()) {
-            found.doubtful(&value.span(), format!("{key} has no effect {why}"));
+            found.add_warning(&value.span(), format!("{key} has no effect {why}"));
         }
     }
 }
 
 /// Reports caching-related configuration keys in a route that does not cache.
-fn note_storing_keys(table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
+fn report_caching_keys(table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     for (key, _) in table {
         let name: &str = key.get_ref();
-        if STORING_KEYS.contains(&name) {
+        if CACHING_KEYS.contains(&name) {
             let why = format!("{name} has no effect beside cache = false; leave one of them out");
-            found.doubtful(&key.span(), why);
+            found.add_warning(&key.span(), why);
         }
     }
 }
 
 /// Parses a route's boolean `cache` key. The error message also mentions the top-level `cache` setting, which the user may have put below a
 /// `[[route]]` header by mistake.
-fn cache(text: &str) -> Result<bool, String> {
-    yes_or_no(text).map_err(|why| {
+fn parse_cache(text: &str) -> Result<bool, String> {
+    parse_bool(text).map_err(|why| {
         format!("{why}; to name the cache file, write cache above the first [[route]]")
     })
 }
 
-fn origins(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
-    let origins = texts(value, found);
+fn read_origins(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+    let origins = read_strings(value, found);
     if origins.is_empty() && value.get_ref().is_array() {
-        found.wrong(&value.span(), "the list of origins is empty; add one");
+        found.add_error(&value.span(), "the list of origins is empty; add one");
     }
     for (origin, at) in origins {
         match origin.parse() {
             Ok(origin) => {
-                note_missing(&origin, &at, found);
+                warn_of_missing_folder(&origin, &at, found);
                 route.origins.push(origin);
             }
-            Err(message) => found.wrong(&at, message),
+            Err(message) => found.add_error(&at, message),
         }
     }
 }
 
-fn query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     if value.get_ref().is_array() {
-        route.query = QueryRule::Only(names(value, found));
+        route.query = QueryRule::Only(read_names(value, found));
         return;
     }
     assign(&mut route.query, value, found, |text| match &*text.to_ascii_lowercase() {
@@ -337,16 +345,20 @@ fn query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFinding
     });
 }
 
-fn unkeyed_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_unkeyed_query(
+    route: &mut RouteSettings,
+    value: &Value<'_>,
+    found: &mut ConfigFindings<'_>,
+) {
     if !value.get_ref().is_array() {
         return assign(&mut route.unkeyed_query, value, found, |text| {
             let all = text.eq_ignore_ascii_case("all").then(|| vec!["*".to_owned()]);
             all.ok_or_else(|| format!("write \"all\", or a list of parameters, such as [{text:?}]"))
         });
     }
-    for (name, at) in texts(value, found) {
+    for (name, at) in read_strings(value, found) {
         if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains('*') {
-            found.wrong(
+            found.add_error(
                 &at,
                 "write the name of a parameter, or its beginning and a star, such as \"X-Amz-*\"",
             );
@@ -355,18 +367,18 @@ fn unkeyed_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Confi
     }
 }
 
-fn next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     route.next_origin = NextOrigin::default();
-    for (name, at) in texts(value, found) {
+    for (name, at) in read_strings(value, found) {
         match &*name.trim().to_ascii_lowercase() {
             "5xx" => route.next_origin.after_failure = true,
             "404" => route.next_origin.after_not_found = true,
-            _ => found.wrong(&at, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
+            _ => found.add_error(&at, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
         }
     }
 }
 
-fn name_patterns(
+fn read_name_patterns(
     route: &RouteSettings,
     key: &str,
     value: &Value<'_>,
@@ -376,7 +388,7 @@ fn name_patterns(
         let why = format!(
             "{key} lists models, images or packages, and needs mirror; for addresses, write allow_clients"
         );
-        found.wrong(&value.span(), why);
+        found.add_error(&value.span(), why);
         return Vec::new();
     }
     let read = |text: &str| match text.parse::<Network>() {
@@ -385,15 +397,21 @@ fn name_patterns(
         )),
         Err(_) => route.name_pattern(text),
     };
-    let texts = texts(value, found).into_iter();
-    texts.filter_map(|(text, at)| read(&text).map_err(|why| found.wrong(&at, why)).ok()).collect()
+    let texts = read_strings(value, found).into_iter();
+    texts
+        .filter_map(|(text, at)| read(&text).map_err(|why| found.add_error(&at, why)).ok())
+        .collect()
 }
 
-fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_allow_clients(
+    route: &mut RouteSettings,
+    value: &Value<'_>,
+    found: &mut ConfigFindings<'_>,
+) {
     let networks = route.allow_clients.insert(Vec::new());
-    let texts = texts(value, found);
+    let texts = read_strings(value, found);
     if texts.is_empty() && value.get_ref().is_array() {
-        found.doubtful(
+        found.add_warning(
             &value.span(),
             "an empty list admits no client; leave the key out to admit all",
         );
@@ -402,19 +420,19 @@ fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut Confi
         for entry in text.split(',') {
             match entry.trim().parse::<Network>() {
                 Ok(network) => networks.push(network.addresses()),
-                Err(message) => found.wrong(&at, message),
+                Err(message) => found.add_error(&at, message),
             }
         }
     }
 }
 
-fn no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     let entries = route.no_proxy.insert(Vec::new());
-    for (text, at) in texts(value, found) {
+    for (text, at) in read_strings(value, found) {
         for entry in text.split(',').filter(|entry| !entry.trim().is_empty()) {
             match entry.parse() {
                 Ok(entry) => entries.push(entry),
-                Err(message) => found.wrong(&at, message),
+                Err(message) => found.add_error(&at, message),
             }
         }
     }
@@ -427,18 +445,18 @@ pub(super) fn assign<T>(
     found: &mut ConfigFindings<'_>,
     read: impl Fn(&str) -> Result<T, String>,
 ) {
-    let result = match text(value.get_ref()) {
+    let result = match scalar_to_string(value.get_ref()) {
         Some(text) => read(text.trim()),
-        None => Err(format!("this takes text in quotes, not {}", kind(value.get_ref()))),
+        None => Err(format!("this takes text in quotes, not {}", toml_type_name(value.get_ref()))),
     };
     match result {
         Ok(value) => *target = value,
-        Err(message) => found.wrong(&value.span(), message),
+        Err(message) => found.add_error(&value.span(), message),
     }
 }
 
 /// Reads a string or an array of strings, and returns each string with its source span.
-pub(super) fn texts(
+pub(super) fn read_strings(
     value: &Value<'_>,
     found: &mut ConfigFindings<'_>,
 ) -> Vec<(String, Range<usize>)> {
@@ -448,18 +466,18 @@ pub(super) fn texts(
     for value in values {
         match value.get_ref().as_str() {
             Some(text) => texts.push((text.to_owned(), value.span())),
-            None => found.wrong(&value.span(), "this takes text in quotes, or a list of texts"),
+            None => found.add_error(&value.span(), "this takes text in quotes, or a list of texts"),
         }
     }
     texts
 }
 
-fn names(value: &Value<'_>, found: &mut ConfigFindings<'_>) -> Vec<String> {
-    texts(value, found).into_iter().map(|(name, _)| name).collect()
+fn read_names(value: &Value<'_>, found: &mut ConfigFindings<'_>) -> Vec<String> {
+    read_strings(value, found).into_iter().map(|(name, _)| name).collect()
 }
 
 /// Parses a route's `path`, which is a path prefix or a wildcard pattern.
-fn pattern(text: &str) -> Result<(String, Option<PathPattern>), String> {
+fn parse_path_pattern(text: &str) -> Result<(String, Option<PathPattern>), String> {
     let is_last_segment = text.contains('*') && !text.starts_with('/');
     check_path(&if is_last_segment { format!("/**/{text}") } else { text.to_owned() })?;
     PathPattern::split(text)
@@ -511,7 +529,7 @@ fn check_path(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn patience(text: &str) -> Result<Duration, String> {
+fn parse_timeout(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err("0 leaves the origin no time; write a duration such as 30s".into()),
         time => Ok(time),
@@ -519,31 +537,35 @@ fn patience(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a table of header changes, such as `{ name = "value", other = false }`, where `false` removes the header.
-fn fields(value: &Value<'_>, of_request: bool, found: &mut ConfigFindings<'_>) -> FieldChanges {
+fn read_header_changes(
+    value: &Value<'_>,
+    of_request: bool,
+    found: &mut ConfigFindings<'_>,
+) -> FieldChanges {
     let mut changes = FieldChanges::default();
     let Some(table) = value.get_ref().as_table() else {
-        found.wrong(&value.span(), "write a table, such as { x-name = \"value\", x-other = false }; false removes a header");
+        found.add_error(&value.span(), "write a table, such as { x-name = \"value\", x-other = false }; false removes a header");
         return changes;
     };
     for (key, value) in table {
-        let name = match field_name(key.get_ref(), of_request) {
+        let name = match parse_header_name(key.get_ref(), of_request) {
             Ok(name) => name,
             Err(message) => {
-                found.wrong(&key.span(), message);
+                found.add_error(&key.span(), message);
                 continue;
             }
         };
-        match (value.get_ref(), text(value.get_ref())) {
+        match (value.get_ref(), scalar_to_string(value.get_ref())) {
             (DeValue::Boolean(false), _) => changes.remove.push(name),
             (DeValue::Boolean(true), _) | (_, None) => {
-                found.wrong(
+                found.add_error(
                     &value.span(),
                     "write the value in quotes, or false to remove the header",
                 );
             }
             (_, Some(text)) => match HeaderValue::from_str(&text) {
                 Ok(text) => changes.set.push((name, text)),
-                Err(_) => found.wrong(
+                Err(_) => found.add_error(
                     &value.span(),
                     "a header's value holds no line breaks or control characters",
                 ),
@@ -553,10 +575,10 @@ fn fields(value: &Value<'_>, of_request: bool, found: &mut ConfigFindings<'_>) -
     changes
 }
 
-fn field_name(text: &str, of_request: bool) -> Result<HeaderName, String> {
+fn parse_header_name(text: &str, of_request: bool) -> Result<HeaderName, String> {
     let name =
         HeaderName::try_from(text).map_err(|_| format!("{text:?} is not the name of a header"))?;
-    if OF_CONNECTION.contains(&name.as_str()) {
+    if CONNECTION_HEADERS.contains(&name.as_str()) {
         return Err(format!(
             "{name} belongs to one connection and is made by the node; leave it out"
         ));
@@ -566,7 +588,7 @@ fn field_name(text: &str, of_request: bool) -> Result<HeaderName, String> {
             "the host has a key of its own; write host_header = \"NAME\" in the route".into()
         );
     }
-    if of_request && OF_CACHE.contains(&name.as_str()) {
+    if of_request && CACHE_MANAGED_HEADERS.contains(&name.as_str()) {
         return Err(format!("{name} is set by the node from the stored response; leave it out"));
     }
     Ok(name)

@@ -6,7 +6,7 @@ use toml::de::DeTable;
 
 use super::findings::ConfigFindings;
 use super::keys;
-use super::route::{assign, texts};
+use super::route::{assign, read_strings};
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 use crate::config::token_file;
 
@@ -21,24 +21,25 @@ pub(super) fn read(
     found: &mut ConfigFindings<'_>,
 ) -> TokenSettings {
     let mut token = TokenSettings::new(Secret::new(""), TokenAccess::Write);
-    let faults = found.errors();
+    let faults = found.error_count();
     for (key, value) in table {
         let name: &str = key.get_ref();
         match name {
             "file" => {
                 assign(&mut token.secret, value, found, |text| token_file::read(Path::new(text)));
-                token =
-                    token.of_file(Path::new(value.get_ref().as_str().unwrap_or_default().trim()));
+                token = token.with_name_from_file(Path::new(
+                    value.get_ref().as_str().unwrap_or_default().trim(),
+                ));
             }
             "path" => {
-                for (path, at) in texts(value, found) {
+                for (path, at) in read_strings(value, found) {
                     match path.parse() {
                         Ok(path) => token.paths.push(path),
-                        Err(message) => found.wrong(&at, message),
+                        Err(message) => found.add_error(&at, message),
                     }
                 }
                 if value.get_ref().as_array().is_some_and(|list| list.is_empty()) {
-                    found.wrong(
+                    found.add_error(
                         &value.span(),
                         "the list of paths is empty; add one, or leave the key out for all paths",
                     );
@@ -48,37 +49,37 @@ pub(super) fn read(
                 "" => Err("the name is empty; write one, or leave the key out".to_owned()),
                 _ => Ok(Some(text.to_owned())),
             }),
-            "access" => assign(&mut token.access, value, found, access),
-            _ if node_keys.contains(&name) => found.wrong(
+            "access" => assign(&mut token.access, value, found, parse_access),
+            _ if node_keys.contains(&name) => found.add_error(
                 &key.span(),
                 format!("{name:?} is a setting of the node; write it above the first table"),
             ),
-            _ => found.wrong(&key.span(), keys::unknown(name, KEYS)),
+            _ => found.add_error(&key.span(), keys::unknown_key_message(name, KEYS)),
         }
     }
     if !table.contains_key("file") {
-        found.wrong(
+        found.add_error(
             at,
             "the token has no file; write it into one, and name that here, such as file = \"/etc/straightway/ci.token\"",
         );
     }
     if let (TokenAccess::Admin, Some(path)) = (token.access, table.get("path")) {
-        found.wrong(
+        found.add_error(
             &path.span(),
             "access = \"admin\" is for the whole node; leave path out, or choose \"write\"",
         );
     }
-    if found.errors() == faults && !table.contains_key("access") {
-        let name = token.shown_name();
+    if found.error_count() == faults && !table.contains_key("access") {
+        let name = token.display_name();
         let message = format!(
             "the token {name} has no key access, so it may also store, remove and purge; add access = \"read\", or \"write\" if that is meant"
         );
-        found.doubtful(at, message);
+        found.add_warning(at, message);
     }
     token
 }
 
-fn access(text: &str) -> Result<TokenAccess, String> {
+fn parse_access(text: &str) -> Result<TokenAccess, String> {
     match &*text.to_ascii_lowercase() {
         "read" => Ok(TokenAccess::Read),
         "write" => Ok(TokenAccess::Write),

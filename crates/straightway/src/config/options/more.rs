@@ -15,11 +15,13 @@ use crate::config::pem;
 use crate::config::secret_text::{is_placeholder, node_token, unquoted};
 use crate::config::settings::{
     HostHeader, MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings,
-    bandwidth,
+    parse_bandwidth,
 };
 use crate::config::token_file;
 use crate::config::units::{clean, size};
-use crate::config::values::{choice, host_header, listener, path, text_of, yes_or_no};
+use crate::config::values::{
+    parse_bool, parse_choice, parse_host_header, parse_listener, parse_path, read_text,
+};
 
 options! {
     /// Further settings of a node, as typed. In `straightway.toml` the same names with underscores, next to those of
@@ -40,28 +42,28 @@ options! {
         no_proxy: Vec<String>, Live => more.no_proxy.push(clean(text).parse()?),
         /// Certificates (PEM) to trust for origins besides those of the system, for routes that name none; --ca-file does the same
         #[arg(env = "STRAIGHTWAY_ORIGIN_CA_FILE", value_name = "FILE")]
-        origin_ca_file: Option<String>, Live => more.origin_tls = Some(Arc::new(authorities(text)?)),
+        origin_ca_file: Option<String>, Live => more.origin_tls = Some(Arc::new(read_ca_file(text)?)),
         /// Maximum number of parallel requests to an origin for the slices of one large body, for routes that name no number [default: 16]
         #[arg(env = "STRAIGHTWAY_FILL_CONNECTIONS", value_name = "N")]
-        fill_connections: Option<String>, Live => more.fill_connections = Some(crate::config::values::fill_connections(text)?),
+        fill_connections: Option<String>, Live => more.fill_connections = Some(crate::config::values::parse_fill_connections(text)?),
         /// Be a mirror of huggingface, docker or github; with =URL also of pypi, npm, crates, go, maven, conda or apt; repeatable
         #[arg(env = "STRAIGHTWAY_MIRROR", value_name = "KIND[=URL]", value_delimiter = ',', display_order = 0)]
         mirror: Vec<String>, Live => add_mirror(&mut more.routes, text)?,
         /// For an air-gapped site: ask no origin, and serve the stored responses, however old they are
         #[arg(env = "STRAIGHTWAY_OFFLINE", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes", display_order = 0)]
-        offline: Option<String>, Live => more.offline = yes_or_no(text)?,
+        offline: Option<String>, Live => more.offline = parse_bool(text)?,
         /// Further data listener, without TLS even if there is a certificate; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_LISTEN_PLAIN", value_name = "ADDR", value_delimiter = ',')]
-        listen_plain: Vec<String>, Restart => more.listen_plain.push(listener(text)?),
+        listen_plain: Vec<String>, Restart => more.listen_plain.push(parse_listener(text)?),
         /// Further listener with only the health checks and /metrics, for probes and Prometheus on other machines
         #[arg(env = "STRAIGHTWAY_MONITOR", value_name = "ADDR")]
-        monitor: Option<String>, Restart => more.monitor = Some(listener(text)?),
+        monitor: Option<String>, Restart => more.monitor = Some(parse_listener(text)?),
         /// Further listener that serves the Hugging Face mirror as a read-only S3 bucket, for vLLM and other model loaders
         #[arg(env = "STRAIGHTWAY_S3", value_name = "ADDR")]
-        s3: Option<String>, Restart => more.s3 = Some(listener(text)?),
+        s3: Option<String>, Restart => more.s3 = Some(parse_listener(text)?),
         /// Accept HTTP/2 beside HTTP/1.1 on the data listeners: yes or no [default: yes]
         #[arg(env = "STRAIGHTWAY_HTTP2", value_name = "BOOL")]
-        http2: Option<String>, Restart => more.http1_only = !yes_or_no(text)?,
+        http2: Option<String>, Restart => more.http1_only = !parse_bool(text)?,
         /// Further name of this node in absolute request targets (`GET http://NAME/KEY`), with :PORT if clients use another; repeatable
         #[arg(env = "STRAIGHTWAY_HOST", value_name = "NAME", value_delimiter = ',')]
         host: Vec<String>, Restart => add_host(more, clean(text))?,
@@ -79,26 +81,26 @@ options! {
         index_memory: Option<String>, Restart => more.index_memory = Some(size(text)?),
         /// Form a cluster without tickets: the DNS name of every node, this one included, as HOST or HOST:PORT; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_CLUSTER_PEERS", value_name = "NAMES", value_delimiter = ',')]
-        cluster_peers: Vec<String>, Restart => more.peers.names.extend(peer_names(text)?),
+        cluster_peers: Vec<String>, Restart => more.peers.names.extend(parse_peer_names(text)?),
         /// File with the secret that all nodes of --cluster-peers share, of at least 32 characters
         #[arg(env = "STRAIGHTWAY_CLUSTER_SECRET_FILE", value_name = "FILE")]
-        cluster_secret_file: Option<String>, Restart => more.peers.secret = Some(cluster_secret(text)?),
+        cluster_secret_file: Option<String>, Restart => more.peers.secret = Some(read_cluster_secret(text)?),
         /// Serve kept files while this member cannot reach a majority; purges and removals at the other members may not hold here then
         #[arg(env = "STRAIGHTWAY_SERVE_WITHOUT_MAJORITY", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
-        serve_without_majority: Option<String>, Live => more.serve_without_majority = yes_or_no(text)?,
+        serve_without_majority: Option<String>, Live => more.serve_without_majority = parse_bool(text)?,
         /// Memory limit of a cluster's catalogue; above it, a PUT evicts the oldest objects from all members [default: a sixteenth of the cache, from 16MiB to 1GiB, and what an existing catalogue needs]
         #[arg(env = "STRAIGHTWAY_CATALOGUE_MEMORY", value_name = "SIZE")]
         catalogue_memory: Option<String>, Restart => more.catalogue_memory = Some(size(text)?),
         /// Serve stored objects as a web server does: index pages, lists of directories, types by file extension, and KEY for KEY?query
         #[arg(env = "STRAIGHTWAY_WEB", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
-        web: Option<String>, Live => more.web = yes_or_no(text)?,
+        web: Option<String>, Live => more.web = parse_bool(text)?,
         /// Answer as the clients of a build tool expect: nx or bazel
         #[arg(env = "STRAIGHTWAY_PROTOCOL", value_name = "NAME")]
         protocol: Option<String>, Live => more.protocol = Some(text.parse()?),
         /// Web page that may read responses of the data listener and use the admin listener, such as `https://tools.example`; with *, all
         /// pages may read; repeatable. --origins is the older name
         #[arg(env = "STRAIGHTWAY_ALLOW_ORIGIN", value_name = "PAGE", value_delimiter = ',')]
-        allow_origin: Vec<String>, Live => more.allow_origins.push(page_origin(clean(text))?),
+        allow_origin: Vec<String>, Live => more.allow_origins.push(parse_web_origin(clean(text))?),
         /// Require a token to read paths that begin with this, such as / or /builds/; repeatable
         #[arg(env = "STRAIGHTWAY_PRIVATE", value_name = "PATH", value_delimiter = ',')]
         private: Vec<String>, Live => more.private.push(clean(text).parse()?),
@@ -107,7 +109,7 @@ options! {
         allow_clients: Vec<String>, Live => more.allow_clients.push(clean(text).parse()?),
         /// File with a token that only allows reading private paths
         #[arg(env = "STRAIGHTWAY_READ_TOKEN_FILE", value_name = "FILE")]
-        read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token_file::read(&path(text))?, TokenAccess::Read).of_file(&path(text))),
+        read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token_file::read(&parse_path(text))?, TokenAccess::Read).with_name_from_file(&parse_path(text))),
         /// Peers that begin each connection with a PROXY header, such as 10.0.0.0/8; with @PORT, on that listener only; repeatable
         #[arg(env = "STRAIGHTWAY_PROXY_PROTOCOL", value_name = "PEERS", value_delimiter = ',')]
         proxy_protocol: Vec<String>, Restart => more.proxy_protocol.push(clean(text).parse()?),
@@ -119,13 +121,13 @@ options! {
         limit_requests: Option<String>, Restart => more.client_limits.requests = Some(text.parse()?),
         /// Requests beyond that rate that a client may send at once [default: as many as the rate names]
         #[arg(env = "STRAIGHTWAY_LIMIT_BURST", value_name = "N")]
-        limit_burst: Option<String>, Restart => more.client_limits.burst = Some(burst(text)?),
+        limit_burst: Option<String>, Restart => more.client_limits.burst = Some(parse_burst(text)?),
         /// Bytes per second that each client address receives over all its connections, such as 10MiB [default: no limit]
         #[arg(env = "STRAIGHTWAY_LIMIT_BANDWIDTH", value_name = "SIZE")]
-        limit_bandwidth: Option<String>, Restart => more.client_limits.bandwidth = Some(bandwidth(text)?),
+        limit_bandwidth: Option<String>, Restart => more.client_limits.bandwidth = Some(parse_bandwidth(text)?),
         /// Format of the log on standard error: text or json [default: text]
         #[arg(env = "STRAIGHTWAY_LOG_FORMAT", value_name = "FORMAT")]
-        log_format: Option<String>, Restart => more.json_log = choice(text, "format", &[("text", false), ("json", true)])?,
+        log_format: Option<String>, Restart => more.json_log = parse_choice(text, "format", &[("text", false), ("json", true)])?,
     }
     tables {
         /// The `[[route]]` tables of the configuration file. They are matched before the routes from `mirror` and `origin`. No flag sets
@@ -148,12 +150,12 @@ impl MoreOptions {
     }
 
     /// The warning for a `host_header` that has no effect.
-    pub(crate) fn idle_host_header(&self) -> Option<&'static str> {
+    pub(crate) fn host_header_warning(&self) -> Option<&'static str> {
         let is_folder = |text: &String| matches!(text.parse(), Ok(OriginAddress::Folder(_)));
         // `--print-config` shows the default, so writing it out must not cause a warning.
         self.host_header
             .as_ref()
-            .filter(|text| host_header(clean(text)) != Ok(HostHeader::Origin))?;
+            .filter(|text| parse_host_header(clean(text)) != Ok(HostHeader::Origin))?;
         if self.origin.is_empty() {
             Some("has no effect without origin; a [[route]] has its own key host_header")
         } else {
@@ -188,28 +190,28 @@ fn add_host(more: &mut MoreSettings, text: &str) -> Result<(), String> {
 /// Sets the `Host` header policy of the `--origin` route, if there is one. Mirrors and `[[route]]` tables are added later, so they are not
 /// affected.
 fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), String> {
-    let host = host_header(clean(text))?;
+    let host = parse_host_header(clean(text))?;
     if let Some(route) = routes.first_mut() {
         route.host_header = host;
     }
     Ok(())
 }
 
-fn authorities(file: &str) -> Result<RouteTls, String> {
-    let certificates = pem::certificates(&path(file))
+fn read_ca_file(file: &str) -> Result<RouteTls, String> {
+    let certificates = pem::certificates(&parse_path(file))
         .map_err(|error| format!("{file} cannot be used: {error}"))?;
     route_tls(&certificates, None, None)
 }
 
 /// Parses the names of peers, separated by commas or white space. Accepts a trailing comma, which templates often leave.
-fn peer_names(text: &str) -> Result<Vec<PeerName>, String> {
+fn parse_peer_names(text: &str) -> Result<Vec<PeerName>, String> {
     let names = clean(text).split(',').flat_map(str::split_whitespace).map(str::parse::<PeerName>);
     names.collect::<Result<_, _>>().map_err(|error| error.to_string())
 }
 
-fn cluster_secret(file: &str) -> Result<ClusterSecret, String> {
+fn read_cluster_secret(file: &str) -> Result<ClusterSecret, String> {
     // Tools that print Base64 break long lines.
-    let text: String = text_of(&path(file))?.lines().map(str::trim).collect();
+    let text: String = read_text(&parse_path(file))?.lines().map(str::trim).collect();
     let secret = node_token(&text);
     if is_placeholder(unquoted(secret)) || secret.starts_with("# ") {
         return Err(format!("{file} holds a placeholder or a comment; put only the secret in it"));
@@ -217,13 +219,13 @@ fn cluster_secret(file: &str) -> Result<ClusterSecret, String> {
     ClusterSecret::new(secret).map_err(|error| error.to_string())
 }
 
-fn burst(text: &str) -> Result<u32, String> {
+fn parse_burst(text: &str) -> Result<u32, String> {
     let count = clean(text).parse();
     count.map_err(|_| format!("{text:?} is no number; write a whole number of requests"))
 }
 
 /// Normalizes a web origin to the form that browsers send in `Origin`: without a path or a default port.
-fn page_origin(text: &str) -> Result<String, String> {
+fn parse_web_origin(text: &str) -> Result<String, String> {
     if text == "*" {
         return Ok(text.to_owned());
     }
@@ -281,7 +283,7 @@ mod tests {
             ("https://me@a.example", None),
             ("", None),
         ] {
-            assert_eq!(page_origin(text).ok().as_deref(), expected, "{text}");
+            assert_eq!(parse_web_origin(text).ok().as_deref(), expected, "{text}");
         }
     }
 

@@ -116,7 +116,7 @@ impl FromStr for RequestRate {
 }
 
 /// Reads bytes per second; `64KiB/s` means the same as `64KiB`.
-pub(in crate::config) fn bandwidth(text: &str) -> Result<u64, String> {
+pub(in crate::config) fn parse_bandwidth(text: &str) -> Result<u64, String> {
     let text = clean(text);
     match size(text.strip_suffix("/s").or(text.strip_suffix("/S")).unwrap_or(text))? {
         0 => Err("0 lets nothing through; leave the setting out for no limit".to_owned()),

@@ -110,9 +110,9 @@ impl KeptHeaders {
         let name = header.as_str();
         let why = if is_credential(name) {
             "carries credentials, which every reader of the object would get"
-        } else if is_of_request(name) {
+        } else if is_request_only(name) {
             "is about one request or connection, not about the object"
-        } else if MADE_HERE.contains(&name) {
+        } else if GENERATED_HEADERS.contains(&name) {
             "is made by the node itself"
         } else {
             if !self.0.contains(&header) {
@@ -157,12 +157,13 @@ pub(crate) fn is_credential(name: &str) -> bool {
         || name.split(['-', '_']).any(|word| SECRET_WORDS.contains(&word))
 }
 
-fn is_of_request(name: &str) -> bool {
-    OF_REQUEST.contains(&name) || OF_REQUEST_PREFIXES.iter().any(|start| name.starts_with(start))
+fn is_request_only(name: &str) -> bool {
+    REQUEST_ONLY_HEADERS.contains(&name)
+        || REQUEST_ONLY_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
 /// Name prefixes of headers that describe only one request, and so must not be stored with an object.
-const OF_REQUEST_PREFIXES: &[&str] = &[
+const REQUEST_ONLY_PREFIXES: &[&str] = &[
     "accept-",
     "access-control-request-",
     "if-",
@@ -173,7 +174,7 @@ const OF_REQUEST_PREFIXES: &[&str] = &[
     "x-forwarded-",
 ];
 
-const OF_REQUEST: &[&str] = &[
+const REQUEST_ONLY_HEADERS: &[&str] = &[
     "accept",
     "baggage",
     "cache-tag",
@@ -218,7 +219,7 @@ const OF_REQUEST: &[&str] = &[
     "x-request-id",
 ];
 
-const MADE_HERE: &[&str] = &[
+const GENERATED_HEADERS: &[&str] = &[
     "age",
     "cache-status",
     "content-digest",

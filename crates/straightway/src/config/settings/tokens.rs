@@ -43,13 +43,13 @@ impl TokenSettings {
     }
 
     /// Names the token after its file, unless it has a name.
-    pub(crate) fn of_file(mut self, file: &Path) -> Self {
+    pub(crate) fn with_name_from_file(mut self, file: &Path) -> Self {
         self.name = self.name.or_else(|| Some(file.file_stem()?.to_string_lossy().into_owned()));
         self
     }
 
     /// Returns the token's name, reduced to a single word so that it cannot break the fields of a log line.
-    pub(crate) fn shown_name(&self) -> String {
+    pub(crate) fn display_name(&self) -> String {
         let name = self.name.as_deref().unwrap_or(match self.access {
             TokenAccess::Read => "read",
             TokenAccess::Write => "write",

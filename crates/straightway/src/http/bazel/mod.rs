@@ -26,17 +26,17 @@ const MAX_OUTPUTS: usize = 200_000;
 /// Maximum number of output directories to check for an action result. A result with more is served unchecked.
 const MAX_DIRECTORIES: usize = 1000;
 /// Number of outputs to look up before yielding to the thread's other connections.
-const TOGETHER: usize = 256;
+const LOOKUPS_PER_YIELD: usize = 256;
 /// Maximum number of lookups for one read. A lookup is repeated after fetching the object from another member, or after a read error.
-const TRIES: usize = 3;
+const MAX_LOOKUPS: usize = 3;
 
 /// The SHA-256 of empty input. Clients neither upload nor download the empty output.
-const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// Returns `false` if `key` holds a Bazel action result that refers to a missing output, and so must not be served. Returns `true`
 /// otherwise, also for other keys and unparsable results. Marks the outputs as recently used.
 pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<bool, Problem> {
-    let Some(outputs_prefix) = outputs_of(key) else { return Ok(true) };
+    let Some(outputs_prefix) = output_prefix_of(key) else { return Ok(true) };
     let Some(result) = read(exchange, key).await? else { return Ok(true) };
     let Some(ActionOutputs { mut files, directories }) = result::outputs(&result) else {
         return Ok(true);
@@ -57,7 +57,7 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
     }
     let files: HashSet<OutputDigest> = files.into_iter().filter(|file| !file.is_empty()).collect();
     for (at, file) in files.into_iter().enumerate() {
-        if at % TOGETHER == TOGETHER - 1 {
+        if at % LOOKUPS_PER_YIELD == LOOKUPS_PER_YIELD - 1 {
             // While descriptions are in memory, no lookup waits.
             tokio::task::yield_now().await;
         }
@@ -69,13 +69,13 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
     Ok(true)
 }
 
-/// Whether `key` names the zero-length output, `cas/` followed by [`EMPTY`].
+/// Whether `key` names the zero-length output, `cas/` followed by [`EMPTY_SHA256`].
 pub(super) fn is_empty_output(key: &str) -> bool {
-    key.strip_suffix(EMPTY).is_some_and(|place| place == "cas/" || place.ends_with("/cas/"))
+    key.strip_suffix(EMPTY_SHA256).is_some_and(|place| place == "cas/" || place.ends_with("/cas/"))
 }
 
 /// Maps an action result's key to the key prefix of its outputs: `PREFIX/ac/HASH` becomes `PREFIX/cas/`. Returns `None` for other keys.
-fn outputs_of(key: &str) -> Option<String> {
+fn output_prefix_of(key: &str) -> Option<String> {
     let (place, _) = key.rsplit_once('/')?;
     let prefix =
         place.strip_suffix("ac").filter(|prefix| prefix.is_empty() || prefix.ends_with('/'))?;
@@ -85,20 +85,20 @@ fn outputs_of(key: &str) -> Option<String> {
 /// Reads the whole object under `key` into memory. Returns `None` if it is missing, exceeds [`MAX_BYTES`] or cannot be stored on this node.
 async fn read(exchange: &Arc<Exchange>, key: &str) -> Result<Option<Bytes>, Problem> {
     let objects = &exchange.node().objects;
-    for _ in 0..TRIES {
+    for _ in 0..MAX_LOOKUPS {
         match objects.find(key, &HeaderMap::new()).await? {
             ObjectLocation::Here(object, _) if object.len() > MAX_BYTES => return Ok(None),
             ObjectLocation::Here(object, description) => {
                 match object.read(0..object.len(), Reason::SmallRead).await {
                     Ok(bytes) => return Ok(Some(bytes)),
-                    Err(error) => objects.unreadable(description.as_ref(), error)?,
+                    Err(error) => objects.handle_read_error(description.as_ref(), error)?,
                 }
             }
             ObjectLocation::Elsewhere(remote) if remote.description().len() > MAX_BYTES => {
                 return Ok(None);
             }
             ObjectLocation::Elsewhere(remote) => {
-                if !remote.bring().await? {
+                if !remote.copy_to_cache().await? {
                     return Ok(None);
                 }
             }
@@ -124,11 +124,13 @@ mod tests {
 
     #[test]
     fn outputs_lie_beside_results() {
-        assert_eq!(outputs_of("ac/12").as_deref(), Some("cas/"));
-        assert_eq!(outputs_of("a/b/ac/12").as_deref(), Some("a/b/cas/"));
+        assert_eq!(output_prefix_of("ac/12").as_deref(), Some("cas/"));
+        assert_eq!(output_prefix_of("a/b/ac/12").as_deref(), Some("a/b/cas/"));
         for other in ["cas/12", "ac", "a/mac/12", "ac/1/2"] {
-            assert_eq!(outputs_of(other), None, "{other}");
+            assert_eq!(output_prefix_of(other), None, "{other}");
         }
-        assert!(is_empty_output(&format!("x/cas/{EMPTY}")) && !is_empty_output(EMPTY));
+        assert!(
+            is_empty_output(&format!("x/cas/{EMPTY_SHA256}")) && !is_empty_output(EMPTY_SHA256)
+        );
     }
 }

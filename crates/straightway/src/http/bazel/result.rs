@@ -2,7 +2,7 @@
 //!
 //! All other protobuf fields are skipped. Lengths are checked before they are used. The parsers return `None` for malformed input.
 
-use crate::http::text::sha256;
+use crate::http::text::parse_sha256;
 
 /// The SHA-256 and the length in bytes by which Bazel identifies an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -84,7 +84,7 @@ fn read_digest(message: &[u8]) -> Option<OutputDigest> {
     let mut size = 0;
     for field in Fields(message) {
         match field? {
-            (1, Value::Bytes(text)) => hash = sha256(std::str::from_utf8(text).ok()?),
+            (1, Value::Bytes(text)) => hash = parse_sha256(std::str::from_utf8(text).ok()?),
             (2, Value::Number(number)) => size = number,
             _ => {}
         }
@@ -110,7 +110,7 @@ impl<'a> Iterator for Fields<'a> {
         if self.0.is_empty() {
             return None;
         }
-        let field = self.field();
+        let field = self.read_field();
         if field.is_none() {
             self.0 = &[];
         }
@@ -119,13 +119,13 @@ impl<'a> Iterator for Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn field(&mut self) -> Option<(u64, Value<'a>)> {
-        let tag = self.number()?;
+    fn read_field(&mut self) -> Option<(u64, Value<'a>)> {
+        let tag = self.read_varint()?;
         let value = match tag & 7 {
-            0 => Value::Number(self.number()?),
+            0 => Value::Number(self.read_varint()?),
             1 => self.take(8).map(|_| Value::Other)?,
             2 => {
-                let len = usize::try_from(self.number()?).ok()?;
+                let len = usize::try_from(self.read_varint()?).ok()?;
                 Value::Bytes(self.take(len)?)
             }
             5 => self.take(4).map(|_| Value::Other)?,
@@ -141,7 +141,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a protobuf varint of at most ten bytes, seven bits each.
-    fn number(&mut self) -> Option<u64> {
+    fn read_varint(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let [byte] = self.take(1)? else { return None };
@@ -196,8 +196,10 @@ mod tests {
             message(&[(5, b"printed"), (8, &digests[2])]),
         ]
         .concat();
-        let expected =
-            |at: usize| OutputDigest { sha256: sha256(&hashes[at]).expect("a digest"), size: 7 };
+        let expected = |at: usize| OutputDigest {
+            sha256: parse_sha256(&hashes[at]).expect("a digest"),
+            size: 7,
+        };
         let found = outputs(&result).expect("a result");
         assert_eq!(found.files, [expected(0), expected(2)]);
         assert_eq!(found.directories, [expected(1)]);

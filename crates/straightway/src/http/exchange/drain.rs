@@ -8,7 +8,7 @@ use super::{Exchange, Phase};
 
 impl Exchange {
     /// Whether the node is shutting down and this connection should accept no more requests.
-    pub(crate) fn is_to_drain(&self) -> bool {
+    pub(crate) fn should_drain(&self) -> bool {
         let Some(grace) = self.node.reuse_grace() else { return false };
         // A member repeats a request that fails.
         let grace = if self.client.is_member() { Duration::ZERO } else { grace };

@@ -14,7 +14,7 @@ use super::{Exchange, Phase};
 
 /// A response stalled for this long is asked to release its pinned object if the cache is short of space. Equals the age at which the cache
 /// revokes pins.
-const OVERDUE_MS: u64 = 10_000;
+const UNPIN_AFTER_STALL_MS: u64 = 10_000;
 
 impl Exchange {
     /// Sets the object that is being sent, so that the periodic timeout check notices when the cache wants its space back.
@@ -26,7 +26,7 @@ impl Exchange {
     }
 
     /// Records that the body continues from another source. The cached object is unpinned once its queued bytes have been sent.
-    pub(crate) fn leave_object(&self) {
+    pub(crate) fn detach_object(&self) {
         self.set_object(None);
         self.enter(Phase::Handling);
     }
@@ -38,11 +38,11 @@ impl Exchange {
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
     ) -> io::Result<SendOutcome> {
-        let way = self.way().unwrap_or(ReadPath::Pread);
+        let way = self.read_path().unwrap_or(ReadPath::Pread);
         let sending = self.node.storage.send(self.sending.lock().as_ref(), socket, slices, way)?;
         if matches!(sending, SendOutcome::FromDisk(_)) {
-            self.note_cold();
-            self.resumed();
+            self.mark_cold();
+            self.reset_send_timeout();
         }
         Ok(sending)
     }
@@ -62,7 +62,7 @@ impl Exchange {
     }
 
     /// Clears the request to unpin the cached object, after the caller has copied the queued bytes out of the cache.
-    pub(crate) fn unpinned(&self) {
+    pub(crate) fn clear_unpin_request(&self) {
         self.unpin.store(false, Ordering::Relaxed);
         if self.phase() == Phase::Flushing {
             // The body has ended, so it cannot leave its object.
@@ -82,7 +82,7 @@ impl Exchange {
             && self.route.how().is_some()
             && (self.sending.lock().as_ref().is_some_and(Object::is_revoked)
                 // The objects of slices are known only to the body.
-                || now_ms.saturating_sub(stalled_ms) > OVERDUE_MS
+                || now_ms.saturating_sub(stalled_ms) > UNPIN_AFTER_STALL_MS
                     && self.node.storage.is_short_of_space());
         if is_due {
             self.unpin.store(true, Ordering::Relaxed);

@@ -13,7 +13,7 @@ use crate::served::{RouteOutcome, Served};
 
 impl Exchange {
     /// Records the outcome of a proxied request, such as hit or miss. Call it once per request, when the response head is known.
-    pub(crate) fn served(&self, route: RouteId, how: Served, reason: Option<Reason>) {
+    pub(crate) fn record_outcome(&self, route: RouteId, how: Served, reason: Option<Reason>) {
         let waited = how.waits_for_origin().then(|| self.elapsed());
         let outcome = RouteOutcome { route, how, reason };
         self.route.set(outcome, waited);
@@ -25,12 +25,12 @@ impl Exchange {
         if !self.node.access.is_on() && !self.node.feed.has_watchers() {
             return None;
         }
-        let token = self.node.tokens.name_in(&request.headers);
+        let token = self.node.tokens.presented_name(&request.headers);
         Some(Box::new(RequestRecord { token, ..RequestRecord::new(request, self.is_stream) }))
     }
 
     /// Stores the request's access log record until the response has been sent.
-    pub(crate) fn keep_record(&self, mut record: Box<RequestRecord>, status: StatusCode) {
+    pub(crate) fn store_record(&self, mut record: Box<RequestRecord>, status: StatusCode) {
         record.status = status;
         if let Some(note) = &self.s3 {
             record.token = note.lock().token_name.take();
@@ -52,21 +52,21 @@ impl Exchange {
         record.took = self.elapsed();
         record.complete = complete;
         if let Some(RouteOutcome { route, how, reason }) = self.route.outcome() {
-            record.route = self.node.proxied().map(|proxy| proxy.routes.load().name_of(route));
+            record.route = self.node.proxy().map(|proxy| proxy.routes.load().name_of(route));
             record.served = Some(how);
             record.reason = reason;
             record.origin = self.route.origin_time();
         }
-        self.hand_on(*record);
+        self.publish_record(*record);
     }
 
     /// Publishes a finished request's record to the live request feed and the access log.
-    fn hand_on(&self, record: RequestRecord) {
+    fn publish_record(&self, record: RequestRecord) {
         if self.node.feed.has_watchers() {
             self.node.feed.publish_request(event_of(&record));
         }
         if self.node.access.is_on() {
-            self.node.access.tell(record);
+            self.node.access.log(record);
         }
     }
 

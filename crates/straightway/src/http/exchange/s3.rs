@@ -29,7 +29,7 @@ impl Exchange {
     }
 
     /// Records the name of the token that signed the S3 request, for the access log.
-    pub(crate) fn note_signer(&self, name: &str) {
+    pub(crate) fn record_signer(&self, name: &str) {
         if let Some(note) = &self.s3 {
             note.lock().token_name = Some(name.into());
         }
@@ -37,7 +37,7 @@ impl Exchange {
 
     /// Merges the outcome of one internal mirror request into the S3 request's outcome. The latest outcome wins, except that a hit replaces
     /// only a failure, so an earlier miss stays visible.
-    pub(crate) fn note_s3_step(&self, step: RouteOutcome) {
+    pub(crate) fn record_s3_step(&self, step: RouteOutcome) {
         let Some(note) = &self.s3 else { return };
         let outcome = &mut note.lock().outcome;
         if step.how != Served::Hit || outcome.is_none_or(|earlier| earlier.how == Served::Failed) {
@@ -50,7 +50,7 @@ impl Exchange {
     pub(crate) fn count_s3_steps(&self) {
         let outcome = self.s3.as_ref().and_then(|note| note.lock().outcome.take());
         if let (Some(RouteOutcome { route, how, reason }), None) = (outcome, self.route.outcome()) {
-            self.served(route, how, reason);
+            self.record_outcome(route, how, reason);
         }
     }
 

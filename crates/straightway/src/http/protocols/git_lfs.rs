@@ -10,7 +10,7 @@ use http::{HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::messages::{document, read};
+use super::messages::{document_response, read_body};
 use crate::auth::GuardedAction;
 use crate::config::settings::has_host_characters;
 use crate::http::authorize::authorize;
@@ -21,12 +21,12 @@ use crate::http::key;
 use crate::http::problem::Problem;
 use crate::http::public;
 use crate::http::request_body::RequestBody;
-use crate::http::text::sha256;
+use crate::http::text::parse_sha256;
 
 /// The path suffix of the Git LFS batch endpoint.
-pub(super) const BATCH: &str = "/objects/batch";
+pub(super) const BATCH_PATH_SUFFIX: &str = "/objects/batch";
 /// The path suffix of the Git LFS lock verification endpoint. The node returns 404, which tells the client that locking is not supported.
-pub(super) const LOCKS: &str = "/locks/verify";
+pub(super) const LOCKS_PATH_SUFFIX: &str = "/locks/verify";
 
 const MEDIA_TYPE: &str = "application/vnd.git-lfs+json";
 /// Maximum size of a batch request body. This is ample, because git-lfs requests 100 objects at a time.
@@ -61,7 +61,7 @@ pub(super) async fn batch(
     parts: &Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
-    let body = read(exchange, body, MAX_BODY_BYTES).await?;
+    let body = read_body(exchange, body, MAX_BODY_BYTES).await?;
     let refused = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
     let batch: Batch = serde_json::from_slice(&body)
         .map_err(|error| refused(format!("this is no batch request of git-lfs: {error}")))?;
@@ -72,7 +72,7 @@ pub(super) async fn batch(
         let detail = "objects are named by their SHA-256 here; leave out hash_algo";
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
-    let place = Place::of(exchange, parts)?;
+    let place = Place::from_request(exchange, parts)?;
     let permit = |act: GuardedAction<'_>| {
         authorize(exchange.node(), &parts.headers, act).map_err(|problem| {
             let scheme = HeaderValue::from_static("Basic realm=\"straightway\"");
@@ -85,13 +85,13 @@ pub(super) async fn batch(
     let mut objects = Vec::with_capacity(batch.objects.len());
     for wanted in &batch.objects {
         // The objects do not lie below the path of the request, so their rights may differ.
-        if sha256(&wanted.oid).is_some() {
+        if parse_sha256(&wanted.oid).is_some() {
             permit(GuardedAction::Read(&format!("{}{}", place.path, wanted.oid)))?;
         }
         objects.push(place.find(exchange, batch.operation, wanted).await?);
     }
     let answer = json!({ "transfer": "basic", "objects": objects, "hash_algo": "sha256" });
-    Ok(document(StatusCode::OK, MEDIA_TYPE, answer.to_string()))
+    Ok(document_response(StatusCode::OK, MEDIA_TYPE, answer.to_string()))
 }
 
 /// The base URL for the download and upload links in a batch response.
@@ -103,7 +103,7 @@ struct Place {
 }
 
 impl Place {
-    fn of(exchange: &Exchange, parts: &Parts) -> Result<Self, Problem> {
+    fn from_request(exchange: &Exchange, parts: &Parts) -> Result<Self, Problem> {
         let named = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
         let host = parts.uri.authority().map(Authority::as_str).or(named).unwrap_or_default();
         if host.is_empty() || !has_host_characters(host) {
@@ -111,9 +111,9 @@ impl Place {
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
         let scheme = if exchange.is_https() { "https" } else { "http" };
-        let path = parts.uri.path().strip_suffix(BATCH).unwrap_or_default();
-        let node =
-            public::noted(parts).map_or_else(|| format!("{scheme}://{host}"), ToString::to_string);
+        let path = parts.uri.path().strip_suffix(BATCH_PATH_SUFFIX).unwrap_or_default();
+        let node = public::attached_url(parts)
+            .map_or_else(|| format!("{scheme}://{host}"), ToString::to_string);
         Ok(Self { node, path: format!("{path}/") })
     }
 
@@ -126,7 +126,7 @@ impl Place {
     ) -> Result<Value, Problem> {
         let Wanted { oid, size } = wanted;
         let failed = |code: u16, message: &str| json!({ "oid": oid, "size": size, "error": { "code": code, "message": message } });
-        let Some(digest) = sha256(oid) else {
+        let Some(digest) = parse_sha256(oid) else {
             return Ok(failed(422, "the oid is no SHA-256 in lower case"));
         };
         let path = format!("{}{oid}", self.path);

@@ -10,12 +10,12 @@ use crate::http::key::{self, KeyError};
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
 
-/// Returns the keys to try for `path`, in order: the literal key, then its normalized form ([`key::resolved`]) if that differs. The root
+/// Returns the keys to try for `path`, in order: the literal key, then its normalized form ([`key::normalize`]) if that differs. The root
 /// folder has the empty key.
 pub(super) fn keys_of(path: &str) -> Result<Vec<String>, Problem> {
     match key::from_target(path, None) {
         Ok(key) => {
-            let resolved = key::resolved(&key);
+            let resolved = key::normalize(&key);
             Ok(std::iter::once(key.into_owned()).chain(resolved).collect())
         }
         Err(KeyError::Empty) => Ok(vec![String::new()]),
@@ -24,7 +24,7 @@ pub(super) fn keys_of(path: &str) -> Result<Vec<String>, Problem> {
 }
 
 /// Reads the whole request body into memory. Fails with 413 if it exceeds `max_bytes`.
-pub(super) async fn read(
+pub(super) async fn read_body(
     exchange: &Exchange,
     body: RequestBody,
     max_bytes: usize,
@@ -43,7 +43,7 @@ pub(super) async fn read(
 }
 
 /// Builds a response with `document` as its body and `Cache-Control: no-store`.
-pub(super) fn document(
+pub(super) fn document_response(
     status: StatusCode,
     content_type: &'static str,
     document: impl Into<Bytes>,

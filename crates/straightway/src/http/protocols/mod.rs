@@ -25,31 +25,31 @@ use super::problem::Problem;
 use super::request_body::RequestBody;
 use crate::config::settings::Protocol;
 
-pub(super) use nx::{answer as answer_nx, only_new, refusal};
+pub(super) use nx::{forbid_overwrite, map_auth_error, map_put_result as map_nx_result};
 
 /// The `Allow` header value for 405 responses: the methods of the basic cache API.
-const PLAIN: &str = "GET, HEAD, PUT, DELETE, PURGE";
+const BASIC_METHODS: &str = "GET, HEAD, PUT, DELETE, PURGE";
 
 type Answer<'a> = Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>>;
 
 /// Lets a protocol such as Bazel or `--web` handle a `GET` or `HEAD` that found no object. Returns `None` if no protocol applies, and the
 /// caller sends the usual error.
-pub(super) fn missing<'a>(
+pub(super) fn handle_not_found<'a>(
     exchange: &'a Arc<Exchange>,
     method: &'a Method,
     uri: &'a Uri,
     headers: &'a mut HeaderMap,
 ) -> Option<Answer<'a>> {
-    if uri.path() == turborepo::STATUS {
-        return Some(Box::pin(ready(Ok(turborepo::status()))));
+    if uri.path() == turborepo::STATUS_PATH {
+        return Some(Box::pin(ready(Ok(turborepo::status_response()))));
     }
     let protocols = exchange.node().protocols()?;
     let mut keys = keys_of(uri.path()).ok()?;
-    let is_bazel = |key: &String| protocols.of(key).protocol == Some(Protocol::Bazel);
+    let is_bazel = |key: &String| protocols.for_key(key).protocol == Some(Protocol::Bazel);
     if keys.iter().any(|key| is_bazel(key) && bazel::is_empty_output(key)) {
         return Some(Box::pin(ready(Ok(Response::new(Body::Empty)))));
     }
-    keys.retain(|key| protocols.of(key).web);
+    keys.retain(|key| protocols.for_key(key).web);
     let is_web = !keys.is_empty();
     is_web.then(|| Box::pin(web::answer(exchange, method, uri, headers, keys)) as Answer<'_>)
 }
@@ -65,7 +65,7 @@ pub(super) async fn answer(
         "PROPFIND" => webdav::propfind(exchange, &parts, body).await,
         "MKCOL" => webdav::make_collection(exchange, &parts, body).await,
         "POST" => post(exchange, &parts, body).await,
-        _ => Err(Problem::method(PLAIN)),
+        _ => Err(Problem::method(BASIC_METHODS)),
     }
 }
 
@@ -75,9 +75,13 @@ async fn post(
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     match parts.uri.path() {
-        path if path.ends_with(git_lfs::BATCH) => git_lfs::batch(exchange, parts, body).await,
-        path if path.ends_with(git_lfs::LOCKS) => Err(Problem::not_found()),
-        path if path.ends_with(turborepo::EVENTS) => turborepo::events(exchange, body).await,
-        _ => Err(Problem::method(PLAIN)),
+        path if path.ends_with(git_lfs::BATCH_PATH_SUFFIX) => {
+            git_lfs::batch(exchange, parts, body).await
+        }
+        path if path.ends_with(git_lfs::LOCKS_PATH_SUFFIX) => Err(Problem::not_found()),
+        path if path.ends_with(turborepo::EVENTS_PATH_SUFFIX) => {
+            turborepo::discard_events(exchange, body).await
+        }
+        _ => Err(Problem::method(BASIC_METHODS)),
     }
 }

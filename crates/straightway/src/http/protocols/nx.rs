@@ -10,8 +10,8 @@ use crate::http::problem::Problem;
 use crate::state::NodeState;
 
 /// Adds `If-None-Match: *` to a `PUT` whose key uses the Nx protocol, so that it cannot overwrite an entry. Returns `true` in that case,
-/// and the caller must pass the `PUT`'s result to [`answer`].
-pub(in crate::http) fn only_new(node: &NodeState, parts: &mut Parts) -> bool {
+/// and the caller must pass the `PUT`'s result to [`map_put_result`].
+pub(in crate::http) fn forbid_overwrite(node: &NodeState, parts: &mut Parts) -> bool {
     if !is_nx(node, parts) {
         return false;
     }
@@ -23,7 +23,7 @@ pub(in crate::http) fn only_new(node: &NodeState, parts: &mut Parts) -> bool {
 }
 
 /// Maps the result of a `PUT` to the status codes that Nx expects: 200 on success, and 409 if the entry exists.
-pub(in crate::http) fn answer(
+pub(in crate::http) fn map_put_result(
     stored: Result<Response<Body>, Problem>,
 ) -> Result<Response<Body>, Problem> {
     match stored {
@@ -35,22 +35,22 @@ pub(in crate::http) fn answer(
             StatusCode::CONFLICT,
             "the entry is stored already, and stays as it is",
         )),
-        Err(problem) => readable(problem),
+        Err(problem) => unauthorized_as_text(problem),
     }
 }
 
 /// Converts a 401 error to plain text if the key uses the Nx protocol, so that Nx can display it. Otherwise returns `Err(problem)`.
-pub(in crate::http) fn refusal(
+pub(in crate::http) fn map_auth_error(
     node: &NodeState,
     parts: &Parts,
     problem: Problem,
 ) -> Result<Response<Body>, Problem> {
-    if is_nx(node, parts) { readable(problem) } else { Err(problem) }
+    if is_nx(node, parts) { unauthorized_as_text(problem) } else { Err(problem) }
 }
 
 /// Turns a 401 into a plain text response, and returns other problems as errors. Nx shows the text of a 401 only if its type is exactly
 /// `text/plain`.
-fn readable(problem: Problem) -> Result<Response<Body>, Problem> {
+fn unauthorized_as_text(problem: Problem) -> Result<Response<Body>, Problem> {
     if problem.status() == StatusCode::UNAUTHORIZED {
         Ok(problem.into_text_response())
     } else {
@@ -61,6 +61,6 @@ fn readable(problem: Problem) -> Result<Response<Body>, Problem> {
 fn is_nx(node: &NodeState, parts: &Parts) -> bool {
     node.protocols().is_some_and(|protocols| {
         key::from_target(parts.uri.path(), parts.uri.query())
-            .is_ok_and(|key| protocols.of(&key).protocol == Some(Protocol::Nx))
+            .is_ok_and(|key| protocols.for_key(&key).protocol == Some(Protocol::Nx))
     })
 }

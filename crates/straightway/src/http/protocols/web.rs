@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
-use super::messages::document;
+use super::messages::document_response;
 use crate::http::accept::quality;
 use crate::http::authorize::{may_read, may_show};
 use crate::http::body::Body;
@@ -18,11 +18,11 @@ use crate::http::conditional::format_date;
 use crate::http::exchange::Exchange;
 use crate::http::object;
 use crate::http::problem::Problem;
-use crate::http::text::{escaped, segment};
+use crate::http::text::{encode_segment, escape_markup};
 use crate::objects::{FolderEntry, FolderPage};
 
 /// Maximum number of objects and folders on a page.
-const PAGE: usize = 10_000;
+const MAX_PAGE_ENTRIES: usize = 10_000;
 /// The width in characters of the name column in an HTML folder listing.
 const NAME_WIDTH: usize = 50;
 
@@ -57,7 +57,7 @@ async fn answer_key(
     if is_folder || uri.query().is_some() {
         let meant = if is_folder { format!("{key}index.html") } else { key.clone() };
         if may_read(exchange.node(), headers, &meant) {
-            match object::of_key(exchange, method, headers, meant.into()).await {
+            match object::serve_key(exchange, method, headers, meant.into()).await {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
                 Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
@@ -67,27 +67,31 @@ async fn answer_key(
     }
     let objects = &exchange.node().objects;
     if is_folder {
-        let after = uri.query().and_then(place);
-        let mut folder = objects.folder(&key, after.as_deref(), PAGE).await?;
+        let after = uri.query().and_then(parse_cursor);
+        let mut folder = objects.list_folder(&key, after.as_deref(), MAX_PAGE_ENTRIES).await?;
         let is_there = !folder.children.is_empty() || folder.next.is_some() || after.is_some();
         folder.children.retain(|child| {
             let slash = if child.object.is_none() { "/" } else { "" };
             may_show(exchange.node(), headers, &format!("{key}{}{slash}", child.name))
         });
         return if is_there || key.is_empty() || objects.is_folder(&key).await? {
-            Ok(list(&key, &folder, quality(headers, JSON) > quality(headers, "text/html")))
+            Ok(listing_response(
+                &key,
+                &folder,
+                quality(headers, JSON) > quality(headers, "text/html"),
+            ))
         } else {
             Err(Problem::not_found())
         };
     }
     let folder = format!("{key}/");
-    if !exchange.node().manner(&folder).web || !objects.is_folder(&folder).await? {
+    if !exchange.node().protocols_for(&folder).web || !objects.is_folder(&folder).await? {
         return Err(Problem::not_found());
     }
     // Links in the page are relative to the folder. `./`: a name may hold a colon or begin with a slash.
     let name = key.rsplit('/').next().unwrap_or_default();
-    let location = HeaderValue::try_from(format!("./{}/", segment(name)));
-    let mut response = document(StatusCode::FOUND, HTML, Bytes::new());
+    let location = HeaderValue::try_from(format!("./{}/", encode_segment(name)));
+    let mut response = document_response(StatusCode::FOUND, HTML, Bytes::new());
     response.headers_mut().extend(location.ok().map(|location| (LOCATION, location)));
     Ok(response)
 }
@@ -96,18 +100,18 @@ const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
 /// Extracts the pagination cursor from the query's `after=` parameter.
-fn place(query: &str) -> Option<String> {
+fn parse_cursor(query: &str) -> Option<String> {
     let after = query.split('&').find_map(|parameter| parameter.strip_prefix("after="))?;
     Some(percent_decode_str(after).decode_utf8_lossy().into_owned())
 }
 
-fn list(key: &str, folder: &FolderPage, as_json: bool) -> Response<Body> {
-    let next = folder.next.as_ref().map(|next| format!("?after={}", segment(next)));
+fn listing_response(key: &str, folder: &FolderPage, as_json: bool) -> Response<Body> {
+    let next = folder.next.as_ref().map(|next| format!("?after={}", encode_segment(next)));
     let mut response = if as_json {
-        let list: Vec<Value> = folder.children.iter().map(entry).collect();
-        document(StatusCode::OK, JSON, Value::from(list).to_string())
+        let list: Vec<Value> = folder.children.iter().map(entry_to_json).collect();
+        document_response(StatusCode::OK, JSON, Value::from(list).to_string())
     } else {
-        document(StatusCode::OK, HTML, page(key, folder, next.as_deref()))
+        document_response(StatusCode::OK, HTML, render_html(key, folder, next.as_deref()))
     };
     let link = next.and_then(|next| HeaderValue::try_from(format!("<{next}>; rel=\"next\"")).ok());
     response.headers_mut().extend(link.map(|link| (LINK, link)));
@@ -115,7 +119,7 @@ fn list(key: &str, folder: &FolderPage, as_json: bool) -> Response<Body> {
     response
 }
 
-fn entry(child: &FolderEntry) -> Value {
+fn entry_to_json(child: &FolderEntry) -> Value {
     match &child.object {
         None => json!({ "name": child.name, "type": "directory" }),
         Some(object) => json!({
@@ -127,8 +131,8 @@ fn entry(child: &FolderEntry) -> Value {
     }
 }
 
-fn page(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
-    let title = escaped(key);
+fn render_html(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
+    let title = escape_markup(key);
     let mut page = format!(
         "<!DOCTYPE html>\n<html><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
          <meta name=\"color-scheme\" content=\"light dark\"><title>Index of /{title}</title></head>\n\
@@ -139,12 +143,16 @@ fn page(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
     }
     for child in &folder.children {
         let slash = if child.object.is_none() { "/" } else { "" };
-        let name = escaped(&child.name);
+        let name = escape_markup(&child.name);
         // Browsers resolve these names, however they are written.
         if matches!(child.name.as_str(), "" | "." | "..") {
             let _ = write!(page, "{name}{slash}");
         } else {
-            let _ = write!(page, "<a href=\"{}{slash}\">{name}{slash}</a>", segment(&child.name));
+            let _ = write!(
+                page,
+                "<a href=\"{}{slash}\">{name}{slash}</a>",
+                encode_segment(&child.name)
+            );
         }
         let width = child.name.chars().count() + slash.len();
         let gap = NAME_WIDTH.saturating_sub(width) + 1;
@@ -182,7 +190,7 @@ mod tests {
             FolderEntry { name: "..".into(), object: None },
         ];
         let folder = FolderPage { children, next: Some("a&b/".into()) };
-        let page = page("d<x>/", &folder, Some("?after=a%26b%2F"));
+        let page = render_html("d<x>/", &folder, Some("?after=a%26b%2F"));
         assert!(page.contains("<title>Index of /d&#60;x&#62;/</title>"), "{page}");
         let link = "<a href=\"%3Cb%3E%26%221%22.txt/\">&#60;b&#62;&#38;&#34;1&#34;.txt/</a>";
         assert!(page.contains(link) && !page.contains("href=\"../\">..</a>"), "{page}");
@@ -191,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_page_begins_where_its_link_says() {
-        assert_eq!(place("v=7&after=a%26b%2F").as_deref(), Some("a&b/"));
-        assert_eq!(place("v=7"), None);
+        assert_eq!(parse_cursor("v=7&after=a%26b%2F").as_deref(), Some("a&b/"));
+        assert_eq!(parse_cursor("v=7"), None);
     }
 }

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use straightway_cache::ObjectMeta;
 use straightway_proxy::PublicUrl;
 
-use super::messages::{document, keys_of, read};
+use super::messages::{document_response, keys_of, read_body};
 use crate::auth::GuardedAction;
 use crate::clock::now_ms;
 use crate::http::authorize::{authorize, authorize_list, may_show};
@@ -21,7 +21,7 @@ use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 use crate::http::public;
 use crate::http::request_body::RequestBody;
-use crate::http::text::{escaped, path};
+use crate::http::text::{encode_path, escape_markup};
 use crate::objects::Objects;
 use crate::state::NodeState;
 
@@ -30,7 +30,7 @@ const METHODS: &str = "OPTIONS, GET, HEAD, PUT, DELETE, PURGE, PROPFIND, MKCOL";
 /// Maximum size of a request body. The content is ignored, because the response always includes all properties.
 const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Number of folder entries read per batch.
-const PAGE: usize = 1000;
+const BATCH_ENTRIES: usize = 1000;
 /// Maximum size of a PROPFIND response. A larger listing fails, because WebDAV has no pagination.
 const MAX_ANSWER_BYTES: usize = 32 << 20;
 
@@ -51,10 +51,10 @@ pub(super) async fn propfind(
     parts: &Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
-    let depth = Depth::of(&parts.headers);
+    let depth = Depth::from_headers(&parts.headers);
     let keys = keys_of(parts.uri.path())?;
     let node = exchange.node();
-    read(exchange, body, MAX_BODY_BYTES).await?;
+    read_body(exchange, body, MAX_BODY_BYTES).await?;
     for key in keys {
         if let Some(answer) = describe(node, parts, key, depth).await? {
             return Ok(answer);
@@ -72,7 +72,7 @@ async fn describe(
 ) -> Result<Option<Response<Body>>, Problem> {
     let objects = &node.objects;
     let headers = &parts.headers;
-    let mut answer = Answer::new(public::noted(parts).map_or("", PublicUrl::prefix));
+    let mut answer = Answer::new(public::attached_url(parts).map_or("", PublicUrl::prefix));
     if !key.is_empty() && !key.ends_with('/') {
         if let Some(object) = objects.stat(&key).await? {
             answer.add(&key, Some(&object));
@@ -106,7 +106,7 @@ enum Depth {
 }
 
 impl Depth {
-    fn of(headers: &HeaderMap) -> Self {
+    fn from_headers(headers: &HeaderMap) -> Self {
         match headers.get("depth").map(|depth| depth.as_bytes().trim_ascii()) {
             Some(b"0") => Self::Zero,
             Some(b"1") => Self::One,
@@ -123,7 +123,7 @@ pub(super) async fn make_collection(
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     authorize(exchange.node(), &parts.headers, GuardedAction::Write(parts.uri.path()))?;
-    if !read(exchange, body, MAX_BODY_BYTES).await?.is_empty() {
+    if !read_body(exchange, body, MAX_BODY_BYTES).await?.is_empty() {
         let detail = "MKCOL makes an empty folder; send it without a body";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
     }
@@ -158,7 +158,7 @@ impl Answer {
         let _ = write!(
             xml,
             "\n<D:response><D:href>{prefix}/{}</D:href><D:propstat><D:prop>",
-            path(key)
+            encode_path(key)
         );
         match object {
             None => {
@@ -176,10 +176,10 @@ impl Answer {
                      <D:getetag>{}</D:getetag>",
                     object.len,
                     format_date(object.last_modified_ms),
-                    escaped(&etag::of(object)),
+                    escape_markup(&etag::of(object)),
                 );
                 if let Some(media_type) = &object.content_type {
-                    let media_type = escaped(media_type);
+                    let media_type = escape_markup(media_type);
                     let _ = write!(xml, "<D:getcontenttype>{media_type}</D:getcontenttype>");
                 }
             }
@@ -196,7 +196,7 @@ impl Answer {
     ) -> Result<(), Problem> {
         let mut after = None;
         loop {
-            let folder = objects.folder(key, after.as_deref(), PAGE).await?;
+            let folder = objects.list_folder(key, after.as_deref(), BATCH_ENTRIES).await?;
             for child in &folder.children {
                 // Clients would resolve such a link to a place outside the folder (RFC 4918 §8.3).
                 if matches!(child.name.as_str(), "" | "." | "..") {
@@ -222,6 +222,6 @@ impl Answer {
 
     fn finish(mut self) -> Response<Body> {
         self.xml.push_str("\n</D:multistatus>\n");
-        document(StatusCode::MULTI_STATUS, "application/xml; charset=utf-8", self.xml)
+        document_response(StatusCode::MULTI_STATUS, "application/xml; charset=utf-8", self.xml)
     }
 }

@@ -9,7 +9,7 @@ use straightway_cache::Object;
 use straightway_proxy::{HotBody, HotHit, MirrorHit, Proxy};
 
 use super::reply::{body_in_memory, stored_body, with_fallback};
-use super::request::{host_of, request, route};
+use super::request::{build_request, find_route, host_of};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::served::Served;
@@ -41,14 +41,14 @@ pub(in crate::http) async fn answer(
         exchange.count_url(sample, Some(route), hash, url);
     }
     if let Some(hit) = &of_mirror {
-        origins.count_pull(hit, exchange.peer());
+        origins.count_pull(hit, exchange.client_ip());
     }
     if let (Body::Object(_), Some(stored)) = (&body, stored) {
         body = with_lazy_fallback(exchange, origins, parts, of_mirror, stored, body);
     }
     match result {
-        Some(result) => exchange.served(route, result.served, result.reason),
-        None => exchange.served(route, Served::Hit, None),
+        Some(result) => exchange.record_outcome(route, result.served, result.reason),
+        None => exchange.record_outcome(route, Served::Hit, None),
     }
     let mut response = Response::new(body);
     *response.status_mut() = status;
@@ -70,8 +70,8 @@ fn with_lazy_fallback(
     let client = exchange.clone();
     let proxy = origins.clone();
     with_fallback(exchange, body, move || {
-        let route = route(client.node(), &proxy, &parts).ok()??;
-        let request = request(&client, route, parts);
+        let route = find_route(client.node(), &proxy, &parts).ok()??;
+        let request = build_request(&client, route, parts);
         proxy.stored_body(request, of_mirror.as_deref(), object, range)
     })
 }

@@ -17,7 +17,7 @@ use straightway_proxy::{
 use crate::http::arriving::ArrivingBody;
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
-use crate::http::object::single;
+use crate::http::object::single_range_body;
 use crate::http::problem::Problem;
 use crate::objects::{BodySource, ObjectError, RestSearch, SourceStep};
 use crate::served::Served;
@@ -28,9 +28,9 @@ pub(super) async fn respond(
     request: &ProxyRequest,
     response: Result<ProxyResponse, ProxyError>,
 ) -> Result<Option<Response<Body>>, Problem> {
-    exchange.interim.sent().await;
+    exchange.interim.close_and_drain().await;
     let ProxyResponse { head, body, result } = {
-        let mut response = response.map_err(|error| failed(exchange, request, &error))?;
+        let mut response = response.map_err(|error| record_failure(exchange, request, &error))?;
         use_public_links(&mut response, request);
         response
     };
@@ -60,7 +60,7 @@ pub(super) async fn respond(
             head.map(|()| Body::Arriving(Box::new(body)))
         }
     };
-    exchange.served(request.route().id(), result.served, result.reason);
+    exchange.record_outcome(request.route().id(), result.served, result.reason);
     count_url(exchange, request, result.served, response.body().size_hint().exact());
     Ok(Some(response))
 }
@@ -78,7 +78,11 @@ pub(super) fn stored_body<'a>(
     object: &'a Object,
     range: Range<u64>,
 ) -> impl Future<Output = Result<Body, CacheError>> + 'a {
-    exchange.node().storage.watch().limit(DISK_TIMEOUT, || single(exchange, object, range))
+    exchange
+        .node()
+        .storage
+        .disk_watch()
+        .limit(DISK_TIMEOUT, || single_range_body(exchange, object, range))
 }
 
 /// Wraps a body that is streamed from the cache, so that the proxy fetches the rest if a read fails midway. Other bodies are returned
@@ -91,7 +95,7 @@ pub(super) fn with_fallback(
     let Body::Object(body) = body else { return body };
     let fallback =
         Box::new(move |sent| Some(Box::new(stored()?.rest(sent)?) as Box<dyn BodySource>));
-    Body::Arriving(Box::new(ArrivingBody::stored(exchange.clone(), body, fallback)))
+    Body::Arriving(Box::new(ArrivingBody::with_fallback(exchange.clone(), body, fallback)))
 }
 
 /// Adds the request to the hottest-URL statistics. `len` is the response body's length, if known.
@@ -103,15 +107,15 @@ fn count_url(exchange: &Exchange, request: &ProxyRequest, how: Served, len: Opti
     }
 }
 
-fn failed(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Problem {
-    exchange.served(request.route().id(), Served::Failed, Some(error.reason()));
+fn record_failure(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Problem {
+    exchange.record_outcome(request.route().id(), Served::Failed, Some(error.reason()));
     count_url(exchange, request, Served::Failed, Some(0));
     tracing::debug!(%error, "a request behind a route failed");
-    problem(error)
+    problem_from_error(error)
 }
 
 /// Converts a proxy error into an HTTP error response.
-pub(crate) fn problem(error: &ProxyError) -> Problem {
+pub(crate) fn problem_from_error(error: &ProxyError) -> Problem {
     let status = match error {
         ProxyError::Origin(origin) => match **origin {
             OriginError::TimedOut | OriginError::Offline | OriginError::OwnModel => {

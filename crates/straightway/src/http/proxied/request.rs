@@ -15,13 +15,13 @@ use crate::http::{host, tunnel};
 use crate::state::NodeState;
 
 /// Returns the proxy route that matches the request, if any.
-pub(in crate::http) fn route(
+pub(in crate::http) fn find_route(
     node: &NodeState,
     origins: &Proxy,
     parts: &Parts,
 ) -> Result<Option<Arc<Route>>, Problem> {
     let refused = |detail| Problem::new(StatusCode::BAD_REQUEST, detail);
-    if !host::names_one(parts) {
+    if !host::has_single_host(parts) {
         return Err(refused("send one Host header".to_owned()));
     }
     let host = host_of(&parts.uri, &parts.headers);
@@ -44,22 +44,22 @@ pub(in crate::http) fn route(
 }
 
 /// Builds the request for the proxy, removing hop-by-hop headers and this node's own credentials.
-pub(in crate::http) fn request(
+pub(in crate::http) fn build_request(
     exchange: &Exchange,
     route: Arc<Route>,
     parts: Parts,
 ) -> Arc<ProxyRequest> {
-    let is_websocket = tunnel::is_asked_for(&parts);
+    let is_websocket = tunnel::is_websocket_upgrade(&parts);
     let Parts { method, uri, mut headers, mut extensions, .. } = parts;
     remove_hop_by_hop(&mut headers);
     if is_websocket {
-        tunnel::add_fields(&mut headers);
+        tunnel::add_upgrade_headers(&mut headers);
     }
     headers.remove(FROM_MEMBER);
     // A token of this node is for the node and the other members; all other credentials are the origin's.
     let tokens = &exchange.node().tokens;
-    let token_name = route.preset().and_then(|_| tokens.name_in(&headers));
-    let shown_token = if tokens.are_shown(&headers) {
+    let token_name = route.preset().and_then(|_| tokens.presented_name(&headers));
+    let shown_token = if tokens.is_any_presented(&headers) {
         let has_one_line = headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
         headers.remove(AUTHORIZATION).filter(|_| has_one_line)
     } else {
@@ -70,7 +70,7 @@ pub(in crate::http) fn request(
     let is_listener = |address| data.contains(&address) || plain.contains(&address);
     let client = ClientInfo {
         names_listener: method == Method::POST && host.parse().is_ok_and(is_listener),
-        address: exchange.peer(),
+        address: exchange.client_ip(),
         is_https: exchange.is_https(),
         public_url: extensions.remove(),
         is_member: exchange.client.is_member(),
@@ -78,7 +78,7 @@ pub(in crate::http) fn request(
         shown_token,
         token_name,
         worker: exchange.worker(),
-        takes_mapped: !exchange.copies(),
+        takes_mapped: !exchange.must_copy(),
         checks_no_digest: exchange.is_s3(),
         former_links: None,
     };

@@ -19,7 +19,7 @@ use crate::served::{RouteOutcome, Served};
 
 /// Maximum number of redirects to follow within a mirror, such as those for a renamed model.
 const MAX_REDIRECTS: usize = 3;
-const NO_BUCKET: &str = "no mirror of Hugging Face has this name; use s3://huggingface/ORG/MODEL with path-style addressing \
+const NO_BUCKET_MESSAGE: &str = "no mirror of Hugging Face has this name; use s3://huggingface/ORG/MODEL with path-style addressing \
                          (RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING=0)";
 
 /// A model hub mirror, presented as a bucket to one S3 client. The `target` parameters of its methods are percent-encoded and relative to
@@ -41,7 +41,7 @@ impl<'a> MirrorBucket<'a> {
         parts: &'a Parts,
         login: &'a SignedLogin,
     ) -> Vec<Self> {
-        let Some(proxy) = exchange.node().proxied() else { return Vec::new() };
+        let Some(proxy) = exchange.node().proxy() else { return Vec::new() };
         let host = proxied::host_of(&parts.uri, &parts.headers);
         let routes = proxy.routes.load();
         let bucket_of = |route: &Arc<Route>| {
@@ -64,18 +64,22 @@ impl<'a> MirrorBucket<'a> {
         routes.iter().filter_map(bucket_of).collect()
     }
 
-    pub(super) fn named<'b>(buckets: &'b [Self], name: &str) -> Result<&'b Self, S3Error> {
+    pub(super) fn find_by_name<'b>(buckets: &'b [Self], name: &str) -> Result<&'b Self, S3Error> {
         let found = buckets.iter().find(|bucket| bucket.name == name);
-        found.ok_or_else(|| S3Error::new(ErrorCode::NoSuchBucket, NO_BUCKET))
+        found.ok_or_else(|| S3Error::new(ErrorCode::NoSuchBucket, NO_BUCKET_MESSAGE))
     }
 
     /// Checks that the bucket is visible to the client, which requires read access to at least one path in it.
     pub(super) fn check_visible(&self) -> Result<(), S3Error> {
         let Err(refusal) = self.check_reader("") else { return Ok(()) };
-        let paths = self.exchange.node().tokens.boundaries(&self.parts(Method::GET, "")?.headers);
+        let paths = self
+            .exchange
+            .node()
+            .tokens
+            .access_boundaries(&self.build_parts(Method::GET, "")?.headers);
         let is_open = |path: &str| {
-            let target = text::path(path).to_string();
-            self.parts(Method::GET, &target).is_ok_and(|parts| self.route_of(&parts).is_ok())
+            let target = text::encode_path(path).to_string();
+            self.build_parts(Method::GET, &target).is_ok_and(|parts| self.route_of(&parts).is_ok())
                 && self.check_reader(&target).is_ok()
         };
         let mut inside =
@@ -96,26 +100,27 @@ impl<'a> MirrorBucket<'a> {
         let Err(refusal) = self.check_reader(&repository.list_path(revision)) else {
             return Ok(());
         };
-        let Parts { uri, headers, .. } = self.parts(Method::GET, &files)?;
+        let Parts { uri, headers, .. } = self.build_parts(Method::GET, &files)?;
         let tokens = &self.exchange.node().tokens;
-        tokens.judge_any(&headers, once(GuardedAction::Read(uri.path()))).map_err(|_| refusal)
+        tokens.authorize_any(&headers, once(GuardedAction::Read(uri.path()))).map_err(|_| refusal)
     }
 
     /// Checks that the node's private paths and `allow_clients` lists let the client read `target`.
     pub(super) fn check_reader(&self, target: &str) -> Result<(), S3Error> {
-        let refused = admission::check_reader(self.exchange, &self.parts(Method::GET, target)?);
+        let refused =
+            admission::check_reader(self.exchange, &self.build_parts(Method::GET, target)?);
         match (refused, &self.login.bearer) {
             (None, _) => Ok(()),
             (Some(problem), Err(error)) if problem.status() == StatusCode::UNAUTHORIZED => {
                 Err(error.clone())
             }
-            (Some(problem), _) => Err(refusal::of_problem(problem)),
+            (Some(problem), _) => Err(refusal::from_problem(problem)),
         }
     }
 
     /// Builds an internal request to the mirror. Only the host is copied from the client's request, so the S3 signature cannot leak to the
     /// hub.
-    pub(super) fn parts(&self, method: Method, target: &str) -> Result<Parts, S3Error> {
+    pub(super) fn build_parts(&self, method: Method, target: &str) -> Result<Parts, S3Error> {
         let uri = format!("{}{target}", self.route.settings.path);
         let mut request = Request::builder().method(method).uri(uri).header(HOST, self.host);
         if let Ok(bearer) = &self.login.bearer {
@@ -127,11 +132,11 @@ impl<'a> MirrorBucket<'a> {
         Ok(request.into_parts().0)
     }
 
-    /// Returns the mirror's route for a request built by [`Self::parts`]. Fails if a different route matches the path, because that route
-    /// has its own permissions.
+    /// Returns the mirror's route for a request built by [`Self::build_parts`]. Fails if a different route matches the path, because that
+    /// route has its own permissions.
     pub(super) fn route_of(&self, parts: &Parts) -> Result<Arc<Route>, S3Error> {
-        let route =
-            proxied::route(self.exchange.node(), self.proxy, parts).map_err(refusal::of_problem)?;
+        let route = proxied::find_route(self.exchange.node(), self.proxy, parts)
+            .map_err(refusal::from_problem)?;
         let route = route.filter(|route| {
             route.preset() == Some(self.preset) && route.settings.path == self.route.settings.path
         });
@@ -140,8 +145,8 @@ impl<'a> MirrorBucket<'a> {
         })
     }
 
-    pub(super) fn request(&self, parts: Parts) -> Result<Arc<ProxyRequest>, S3Error> {
-        Ok(proxied::request(self.exchange, self.route_of(&parts)?, parts))
+    pub(super) fn build_request(&self, parts: Parts) -> Result<Arc<ProxyRequest>, S3Error> {
+        Ok(proxied::build_request(self.exchange, self.route_of(&parts)?, parts))
     }
 
     /// Fetches an API document or a file's headers from the mirror, following redirects. Returns the response and the final target. The
@@ -152,22 +157,22 @@ impl<'a> MirrorBucket<'a> {
         mut target: String,
     ) -> Result<(Response<Bytes>, String), S3Error> {
         for _ in 0..=MAX_REDIRECTS {
-            let parts = self.parts(method.clone(), &target)?;
-            if let Some(head) = self.remembered_head(&parts) {
+            let parts = self.build_parts(method.clone(), &target)?;
+            if let Some(head) = self.cached_head(&parts) {
                 return Ok((head, target));
             }
-            let request = self.request(parts)?;
+            let request = self.build_request(parts)?;
             let response = self.proxy.read_document(&request).await;
             let (response, result) = response.map_err(|error| {
-                self.note_step(Served::Failed, Some(Reason::OriginError));
-                refusal::of_document(&error)
+                self.record_step(Served::Failed, Some(Reason::OriginError));
+                refusal::from_document_error(&error)
             })?;
-            self.note_step(result.served, result.reason);
+            self.record_step(result.served, result.reason);
             if response.status() == StatusCode::OK {
                 return Ok((response, target));
             }
-            let Some((moved, asked)) = self.redirect(response.headers()) else {
-                return Err(refusal::of_response(response.status(), response.headers()));
+            let Some((moved, asked)) = self.parse_redirect(response.headers()) else {
+                return Err(refusal::from_response(response.status(), response.headers()));
             };
             match asked.question {
                 HubQuestion::File(_) => self.check_reader(&moved)?,
@@ -178,19 +183,19 @@ impl<'a> MirrorBucket<'a> {
         Err(refusal::unavailable("the hub redirects too often; use the model's present name"))
     }
 
-    pub(super) fn note_step(&self, how: Served, reason: Option<Reason>) {
-        self.exchange.note_s3_step(RouteOutcome { route: self.route.id(), how, reason });
+    pub(super) fn record_step(&self, how: Served, reason: Option<Reason>) {
+        self.exchange.record_s3_step(RouteOutcome { route: self.route.id(), how, reason });
     }
 
     /// Serves a `HEAD` request from this thread's cache of recent responses, or returns `None`. This speeds up S3 range reads, each of
     /// which starts with a `HEAD` for the same file.
-    fn remembered_head(&self, parts: &Parts) -> Option<Response<Bytes>> {
+    fn cached_head(&self, parts: &Parts) -> Option<Response<Bytes>> {
         if parts.method != Method::HEAD {
             return None;
         }
         let (hit, of_mirror) = self.proxy.find_hot(parts, self.exchange.is_https())?;
         let result = of_mirror.filter(|_| hit.status == StatusCode::OK)?.result;
-        self.note_step(result.served, result.reason);
+        self.record_step(result.served, result.reason);
         let mut head = Response::new(Bytes::new());
         *head.headers_mut() = hit.fields;
         Some(head)
@@ -198,7 +203,7 @@ impl<'a> MirrorBucket<'a> {
 
     /// Parses a redirect's `Location` header. Returns the target relative to the mirror's path, and the model hub request that it
     /// represents. Returns `None` unless it is a hub request within this mirror.
-    fn redirect(&self, fields: &HeaderMap) -> Option<(String, HubRequest)> {
+    fn parse_redirect(&self, fields: &HeaderMap) -> Option<(String, HubRequest)> {
         let location: Uri = fields.get(LOCATION)?.to_str().ok()?.parse().ok()?;
         if location.authority().is_some_and(|host| host.as_str() != self.host) {
             return None;

@@ -19,10 +19,10 @@ use super::refusal;
 use crate::served::Served;
 
 /// Maximum number of files sampled to decide whether a cached model version is available to all clients, or is private to one hub account.
-const MAX_PROOFS: usize = 4;
-const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_SAMPLED_FILES: usize = 4;
+const INVENTORY_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Lets only one S3 client at a time scan the inventory of stored artifacts, so that admin commands do not queue behind many scans.
-static INVENTORY_TURN: Semaphore = Semaphore::const_new(1);
+static INVENTORY_LOCK: Semaphore = Semaphore::const_new(1);
 
 /// A model version that has files in the cache.
 struct StoredVersion {
@@ -41,26 +41,26 @@ pub(super) async fn page(
     bucket.check_visible()?;
     let mut page = match PrefixScope::of(request.prefix()) {
         PrefixScope::Inside(folder) => {
-            page_of(bucket, request, [folder.clone()].into(), Some(&folder)).await?
+            page_from_folders(bucket, request, [folder.clone()].into(), Some(&folder)).await?
         }
-        PrefixScope::Above(named) => page_above(bucket, request, named.as_ref()).await?,
+        PrefixScope::Above(named) => page_across_models(bucket, request, named.as_ref()).await?,
     };
-    add_hidden_tags(bucket, &mut page).await;
+    fill_missing_etags(bucket, &mut page).await;
     // A list of the stored models may need no document.
-    bucket.note_step(Served::Hit, None);
+    bucket.record_step(Served::Hit, None);
     Ok(page)
 }
 
 /// Lists one page for a prefix that can span several models, such as `ORG/`. Finding those models takes time proportional to the number of
 /// stored files, so it is skipped if the whole page lies within one model.
-async fn page_above(
+async fn page_across_models(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
     named: Option<&ModelFolder>,
 ) -> Result<Page, S3Error> {
     let mut unfinished = None;
     if let Some(folder) = request.continued_folder()
-        && let Ok(page) = page_of(bucket, request, [folder.clone()].into(), named).await
+        && let Ok(page) = page_from_folders(bucket, request, [folder.clone()].into(), named).await
     {
         if page.is_truncated {
             return Ok(page);
@@ -70,12 +70,12 @@ async fn page_above(
     let mut folders = folders_below(bucket, request, named.cloned()).await?;
     // It may have been evicted since its first page, and would then seem to have fewer files.
     folders.extend(unfinished);
-    page_of(bucket, request, folders, named).await
+    page_from_folders(bucket, request, folders, named).await
 }
 
 /// Lists one page of the files in the model `folders`. Skips forbidden or removed models. The exception is `named`, the model that the
 /// client explicitly requested, whose errors are returned.
-async fn page_of(
+async fn page_from_folders(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
     folders: BTreeSet<ModelFolder>,
@@ -107,15 +107,15 @@ async fn add_files(
     let modified_seconds = i64::from(model.commit.date_seconds);
     let mut list = model.files();
     loop {
-        let files = match list
-            .next_page(|lowest, highest| pager.wants(folder, lowest, highest))
-            .await
-        {
-            Ok(Some(files)) => files,
-            Ok(None) => return model.confirm().await,
-            Err(error) if error.code == ErrorCode::NoSuchKey && !model.may_move() => return Ok(()),
-            Err(error) => return Err(model.explained(error)),
-        };
+        let files =
+            match list.next_page(|lowest, highest| pager.wants(folder, lowest, highest)).await {
+                Ok(Some(files)) => files,
+                Ok(None) => return model.renew_pin().await,
+                Err(error) if error.code == ErrorCode::NoSuchKey && !model.is_branch_or_tag() => {
+                    return Ok(());
+                }
+                Err(error) => return Err(model.add_commit_context(error)),
+            };
         for ListedFile { path, len, digest } in files {
             if pager.wants(folder, &path, &path)
                 && (!has_private_paths || bucket.check_reader(&folder.hub_path(&path)).is_ok())
@@ -129,7 +129,7 @@ async fn add_files(
 
 /// Fills in missing `ETag`s with `HEAD` requests, because the hub omits digests from a gated model's public listing. They stay empty if the
 /// client may not read the files.
-async fn add_hidden_tags(bucket: &MirrorBucket<'_>, page: &mut Page) {
+async fn fill_missing_etags(bucket: &MirrorBucket<'_>, page: &mut Page) {
     for (key, entry) in &mut page.entries {
         if let ListEntry::File(info) = entry
             && info.etag.is_empty()
@@ -180,7 +180,8 @@ async fn is_readable(bucket: &MirrorBucket<'_>, version: &StoredVersion) -> bool
         return false;
     }
     for target in &version.proofs {
-        let request = bucket.parts(Method::HEAD, target).and_then(|parts| bucket.request(parts));
+        let request =
+            bucket.build_parts(Method::HEAD, target).and_then(|parts| bucket.build_request(parts));
         if let Ok(request) = request
             && bucket.proxy.is_stored_for_all(&request).await
         {
@@ -194,7 +195,7 @@ async fn stored_versions(
     bucket: &MirrorBucket<'_>,
     prefix: &str,
 ) -> Result<Vec<StoredVersion>, S3Error> {
-    let Ok(turn) = timeout(TURN_TIMEOUT, INVENTORY_TURN.acquire()).await else {
+    let Ok(turn) = timeout(INVENTORY_LOCK_TIMEOUT, INVENTORY_LOCK.acquire()).await else {
         return Err(S3Error::new(
             ErrorCode::SlowDown,
             "too many clients list the stored models; use the prefix ORG/MODEL/",
@@ -208,7 +209,7 @@ async fn stored_versions(
         let mut versions = Vec::new();
         inventory.each(&name, |artifact| {
             if artifact.route.root() == root {
-                versions.extend(StoredVersion::of(artifact));
+                versions.extend(StoredVersion::from_artifact(artifact));
             }
         })?;
         drop(turn);
@@ -220,7 +221,7 @@ async fn stored_versions(
 
 impl StoredVersion {
     /// Converts an inventory entry. Returns `None` if it has no cached files, or if its name cannot be expressed as an S3 key.
-    fn of(mut artifact: Artifact) -> Option<Self> {
+    fn from_artifact(mut artifact: Artifact) -> Option<Self> {
         artifact.files.retain(|file| file.stored_bytes > 0);
         artifact.files.sort_by_key(|file| Reverse(file.stored_bytes));
         // The inventory's names are in lower case, and its paths as they were fetched.
@@ -235,7 +236,12 @@ impl StoredVersion {
         Some(Self {
             folder: ModelFolder::new(spelled, revision.map(String::as_str))?,
             default_folder: ModelFolder::new(spelled, None)?,
-            proofs: artifact.files.into_iter().take(MAX_PROOFS).map(|file| file.path).collect(),
+            proofs: artifact
+                .files
+                .into_iter()
+                .take(MAX_SAMPLED_FILES)
+                .map(|file| file.path)
+                .collect(),
         })
     }
 }

@@ -6,9 +6,9 @@ use straightway_s3::{ErrorCode, S3Error, Signature};
 
 use crate::auth::Tokens;
 
-const UNSIGNED: &str =
+const UNSIGNED_MESSAGE: &str =
     "this needs a token; use its name as the key ID, and the token as the secret";
-const UNKNOWN_KEY: &str = "no token has this name; use admin for that of --token-file, and team for one in the file team.token";
+const UNKNOWN_KEY_MESSAGE: &str = "no token has this name; use admin for that of --token-file, and team for one in the file team.token";
 
 /// The sender of an S3 request, according to its signature.
 pub(super) struct SignedLogin {
@@ -20,8 +20,8 @@ pub(super) struct SignedLogin {
 }
 
 impl SignedLogin {
-    pub(super) fn of(parts: &Parts, tokens: &Tokens) -> Self {
-        let unsigned = || S3Error::new(ErrorCode::AccessDenied, UNSIGNED);
+    pub(super) fn from_request(parts: &Parts, tokens: &Tokens) -> Self {
+        let unsigned = || S3Error::new(ErrorCode::AccessDenied, UNSIGNED_MESSAGE);
         match Signature::of(parts).and_then(|signature| signature.ok_or_else(unsigned)) {
             Ok(signature) => {
                 Self { key_id: signature.key_id().to_owned(), bearer: verify(&signature, tokens) }
@@ -33,7 +33,7 @@ impl SignedLogin {
 
 fn verify(signature: &Signature<'_>, tokens: &Tokens) -> Result<HeaderValue, S3Error> {
     let now_seconds = (now_ms() / 1000).cast_signed();
-    let mut refusal = S3Error::new(ErrorCode::InvalidAccessKeyId, UNKNOWN_KEY);
+    let mut refusal = S3Error::new(ErrorCode::InvalidAccessKeyId, UNKNOWN_KEY_MESSAGE);
     for secret in tokens.secrets_named(signature.key_id()) {
         if let Err(error) = signature.verify(secret.expose().as_bytes(), now_seconds) {
             refusal = error;

@@ -35,7 +35,7 @@ pub(super) fn respond<'a>(
         let answer = answer(exchange, parts).await;
         exchange.count_s3_steps();
         let mut response =
-            answer.unwrap_or_else(|error| document(exchange, parts, error.into_response()));
+            answer.unwrap_or_else(|error| xml_response(exchange, parts, error.into_response()));
         // Each reader has its rights and its commit, so no cache in between may share an answer.
         response
             .headers_mut()
@@ -46,31 +46,32 @@ pub(super) fn respond<'a>(
 }
 
 async fn answer(exchange: &Arc<Exchange>, parts: &Parts) -> Result<Response<Body>, S3Error> {
-    if let Some(problem) = admission::examine_client(exchange, parts) {
-        return Err(refusal::of_problem(problem));
+    if let Some(problem) = admission::check_client(exchange, parts) {
+        return Err(refusal::from_problem(problem));
     }
     let operation = Operation::of(parts)?;
-    let login = SignedLogin::of(parts, &exchange.node().tokens);
+    let login = SignedLogin::from_request(parts, &exchange.node().tokens);
     if login.bearer.is_ok() {
-        exchange.note_signer(&login.key_id);
+        exchange.record_signer(&login.key_id);
     }
     let buckets = MirrorBucket::all(exchange, parts, &login);
     let xml = match operation {
         Operation::ListBuckets => list_buckets(&buckets)?,
         Operation::Probe(name, probe) => {
-            MirrorBucket::named(&buckets, &name)?.check_visible()?;
+            MirrorBucket::find_by_name(&buckets, &name)?.check_visible()?;
             probe.answer()
         }
         Operation::List(name, request) => {
-            let page =
-                Box::pin(list::page(MirrorBucket::named(&buckets, &name)?, &request)).await?;
+            let page = Box::pin(list::page(MirrorBucket::find_by_name(&buckets, &name)?, &request))
+                .await?;
             object_list(&name, &request, &page)
         }
         Operation::Read(name, request) => {
-            return read::answer(MirrorBucket::named(&buckets, &name)?, parts, request).await;
+            return read::answer(MirrorBucket::find_by_name(&buckets, &name)?, parts, request)
+                .await;
         }
     };
-    Ok(document(exchange, parts, xml))
+    Ok(xml_response(exchange, parts, xml))
 }
 
 fn list_buckets(buckets: &[MirrorBucket<'_>]) -> Result<Response<String>, S3Error> {
@@ -82,7 +83,7 @@ fn list_buckets(buckets: &[MirrorBucket<'_>]) -> Result<Response<String>, S3Erro
     Ok(bucket_list(names))
 }
 
-fn document(exchange: &Exchange, parts: &Parts, xml: Response<String>) -> Response<Body> {
+fn xml_response(exchange: &Exchange, parts: &Parts, xml: Response<String>) -> Response<Body> {
     if parts.method == Method::HEAD {
         return xml.map(|_| Body::Empty);
     }

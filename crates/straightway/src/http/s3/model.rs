@@ -46,30 +46,35 @@ impl<'a> PinnedModel<'a> {
         }
         let model = folder.repository().to_ascii_lowercase();
         let name = PinName::new(
-            bucket.exchange.peer(),
+            bucket.exchange.client_ip(),
             &[&bucket.login.key_id, bucket.route.name(), &model, folder.revision()],
         );
         let pins = bucket.proxy.commit_pins();
-        let pinned = pins.find(&name).await.map_err(refusal::of_pin)?;
+        let pinned = pins.find(&name).await.map_err(refusal::from_pin_error)?;
         let commit = if let Some(commit) = pinned {
             commit
         } else {
             let newest = newest_commit(bucket, folder, file).await?;
-            pins.propose(&name, &newest).await.map_err(refusal::of_pin)?
+            pins.propose(&name, &newest).await.map_err(refusal::from_pin_error)?
         };
         Ok(Self { bucket, repository, commit, pin: Some(name) })
     }
 
     /// Whether the client requested a branch or a tag rather than a specific commit.
-    pub(super) fn may_move(&self) -> bool {
+    pub(super) fn is_branch_or_tag(&self) -> bool {
         self.pin.is_some()
     }
 
     /// Renews the pin that keeps this client on one commit while the branch moves. Call it only for a successful response. Otherwise a
     /// client that keeps retrying would stay pinned to a removed commit forever.
-    pub(super) async fn confirm(&self) -> Result<(), S3Error> {
+    pub(super) async fn renew_pin(&self) -> Result<(), S3Error> {
         let Some(name) = &self.pin else { return Ok(()) };
-        self.bucket.proxy.commit_pins().confirm(name, &self.commit).await.map_err(refusal::of_pin)
+        self.bucket
+            .proxy
+            .commit_pins()
+            .confirm(name, &self.commit)
+            .await
+            .map_err(refusal::from_pin_error)
     }
 
     /// Spawns a task that keeps the client pinned to its commit until the response ends. Otherwise the pin could expire during a long
@@ -89,15 +94,18 @@ impl<'a> PinnedModel<'a> {
 
     pub(super) async fn head(&self, key: &ObjectKey) -> Result<FileHead, S3Error> {
         let fetched = self.bucket.fetch(Method::HEAD, key.hub_path(&self.commit.id)).await;
-        let (head, target) = fetched.map_err(|error| self.explained(error))?;
+        let (head, target) = fetched.map_err(|error| self.add_commit_context(error))?;
         let fields = head.headers();
         if HubRequest::commit_of(fields).is_some_and(|commit| commit != self.commit.id) {
-            return Err(self.absence());
+            return Err(self.no_such_key_error());
         }
         let mut len =
             fields.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
         if len.is_none() {
-            len = self.listed_len(key.file()).await.map_err(|error| self.explained(error))?;
+            len = self
+                .listed_len(key.file())
+                .await
+                .map_err(|error| self.add_commit_context(error))?;
         }
         let Some((etag, len)) = etag_in(fields).zip(len) else {
             return Err(unavailable("the hub states no ETag or no length for this file"));
@@ -122,11 +130,15 @@ impl<'a> PinnedModel<'a> {
     }
 
     /// Rewrites a `NoSuchKey` error to mention the commit that the client is pinned to. Other errors are returned unchanged.
-    pub(super) fn explained(&self, error: S3Error) -> S3Error {
-        if error.code == ErrorCode::NoSuchKey && self.may_move() { self.absence() } else { error }
+    pub(super) fn add_commit_context(&self, error: S3Error) -> S3Error {
+        if error.code == ErrorCode::NoSuchKey && self.is_branch_or_tag() {
+            self.no_such_key_error()
+        } else {
+            error
+        }
     }
 
-    fn absence(&self) -> S3Error {
+    fn no_such_key_error(&self) -> S3Error {
         let message = format!(
             "this client reads commit {} of {}, which has no such file or was removed; for a newer one, use ORG/MODEL@COMMIT or stop all reads of it for 11 minutes",
             self.commit.id,

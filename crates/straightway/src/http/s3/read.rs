@@ -55,9 +55,12 @@ pub(super) async fn answer(
         ReadPlan::Unsatisfiable => return Err(S3Error::invalid_range(file.len)),
     };
     let has_body = parts.method == Method::GET && status.is_success();
-    let mut response =
-        if has_body { bytes_of(bucket, &file, &range).await? } else { Response::new(Body::Empty) };
-    model.confirm().await?;
+    let mut response = if has_body {
+        fetch_range(bucket, &file, &range).await?
+    } else {
+        Response::new(Body::Empty)
+    };
+    model.renew_pin().await?;
     *response.status_mut() = status;
     let fields = response.headers_mut();
     if status.is_success() {
@@ -66,7 +69,7 @@ pub(super) async fn answer(
     if status == StatusCode::PARTIAL_CONTENT {
         fields.insert(CONTENT_RANGE, content_range(&range, file.len));
     }
-    describe(fields, &model.commit, file);
+    add_file_headers(fields, &model.commit, file);
     fields.extend(request.overrides);
     if has_body {
         model.hold_while_sending();
@@ -86,7 +89,7 @@ fn plan(sent: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan 
         .get(IF_MODIFIED_SINCE)
         .and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
     // The branch may have moved to this commit at any time after the commit's date.
-    if model.may_move()
+    if model.is_branch_or_tag()
         && since.is_some_and(|since| since != date_of(&model.commit) && since < SystemTime::now())
     {
         let mut fields = sent.clone();
@@ -97,12 +100,12 @@ fn plan(sent: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan 
 }
 
 /// Fetches exactly `range` of `file` from the mirror. The returned response has only the body and the `Cache-Status` header.
-async fn bytes_of(
+async fn fetch_range(
     bucket: &MirrorBucket<'_>,
     file: &FileHead,
     range: &Range<u64>,
 ) -> Result<Response<Body>, S3Error> {
-    let mut parts = bucket.parts(Method::GET, &file.target)?;
+    let mut parts = bucket.build_parts(Method::GET, &file.target)?;
     let is_part = *range != (0..file.len);
     if is_part {
         parts.headers.insert(RANGE, range_field(range));
@@ -115,9 +118,9 @@ async fn bytes_of(
         parts,
         RequestBody::default(),
     ));
-    let (mut head, body) = answering.await.map_err(refusal::of_problem)?.into_parts();
+    let (mut head, body) = answering.await.map_err(refusal::from_problem)?.into_parts();
     if !head.status.is_success() {
-        return Err(refusal::of_response(head.status, &head.headers));
+        return Err(refusal::from_response(head.status, &head.headers));
     }
     // Clients write whatever they get at the offset that they have asked for.
     let expected = is_part.then(|| content_range(range, file.len));
@@ -135,7 +138,7 @@ async fn bytes_of(
     Ok(response)
 }
 
-fn describe(fields: &mut HeaderMap, commit: &Commit, file: FileHead) {
+fn add_file_headers(fields: &mut HeaderMap, commit: &Commit, file: FileHead) {
     let date = httpdate::fmt_http_date(date_of(commit));
     for (name, text) in [(ETAG, file.etag), (LAST_MODIFIED, date)] {
         fields.extend(HeaderValue::try_from(text).ok().map(|value| (name, value)));

@@ -14,21 +14,21 @@ pub(super) fn unavailable(message: impl Into<Cow<'static, str>>) -> S3Error {
     S3Error::new(ErrorCode::ServiceUnavailable, message)
 }
 
-pub(super) fn of_problem(problem: Problem) -> S3Error {
+pub(super) fn from_problem(problem: Problem) -> S3Error {
     let retry_after = problem.retry_after();
     S3Error::new(code_of(problem.status(), None), problem.into_detail())
         .with_retry_after(retry_after)
 }
 
-pub(super) fn of_document(error: &DocumentError) -> S3Error {
+pub(super) fn from_document_error(error: &DocumentError) -> S3Error {
     match error {
-        DocumentError::Proxy(error) => of_problem(proxied::problem(error)),
+        DocumentError::Proxy(error) => from_problem(proxied::problem_from_error(error)),
         DocumentError::TooLong => S3Error::new(ErrorCode::InvalidRequest, error.to_string()),
         DocumentError::Busy => S3Error::new(ErrorCode::SlowDown, error.to_string()),
     }
 }
 
-pub(super) fn of_pin(error: PinError) -> S3Error {
+pub(super) fn from_pin_error(error: PinError) -> S3Error {
     let code = match error {
         PinError::Full => ErrorCode::SlowDown,
         PinError::NoMajority | PinError::Conflict => ErrorCode::ServiceUnavailable,
@@ -37,7 +37,7 @@ pub(super) fn of_pin(error: PinError) -> S3Error {
 }
 
 /// Converts an unsuccessful response from the mirror into an S3 error.
-pub(super) fn of_response(status: StatusCode, fields: &HeaderMap) -> S3Error {
+pub(super) fn from_response(status: StatusCode, fields: &HeaderMap) -> S3Error {
     let text = |name: &str| fields.get(name).and_then(|value| value.to_str().ok());
     let message =
         text("x-error-message").map_or_else(|| format!("the hub answers {status}"), str::to_owned);
@@ -63,8 +63,8 @@ mod tests {
     #[test]
     fn the_pause_of_the_node_or_the_hub_is_passed_on() {
         let fields = HeaderMap::from_iter([(RETRY_AFTER, 7.into())]);
-        let of_hub = of_response(StatusCode::TOO_MANY_REQUESTS, &fields);
+        let of_hub = from_response(StatusCode::TOO_MANY_REQUESTS, &fields);
         assert_eq!(of_hub.into_response().headers()[RETRY_AFTER], "7");
-        assert_eq!(of_problem(Problem::busy("")).into_response().headers()[RETRY_AFTER], "1");
+        assert_eq!(from_problem(Problem::busy("")).into_response().headers()[RETRY_AFTER], "1");
     }
 }

@@ -27,17 +27,17 @@ pub(super) async fn answer(
             encode(&page.await.map_err(failed)?)
         }
         MemberQuestion::Count { covered, cursor } => {
-            encode(&covered.next(&storage, cursor).await.map_err(failed)?)
+            encode(&covered.next_batch(&storage, cursor).await.map_err(failed)?)
         }
         MemberQuestion::Usage { prefix, host } => {
             let routes = origins.map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-            fitted(survey(storage, routes, (prefix, host), SurveyScope::Responses).await?)
+            encode_to_fit(survey(storage, routes, (prefix, host), SurveyScope::Responses).await?)
         }
     }
 }
 
 /// Encodes a disk usage report as JSON, dropping its smallest entries until it fits into one cluster message.
-fn fitted(mut survey: UsageSurvey) -> Result<Bytes, String> {
+fn encode_to_fit(mut survey: UsageSurvey) -> Result<Bytes, String> {
     for max_rows in successors(Some(MAX_ROWS), |max_rows| (*max_rows > 0).then(|| max_rows * 3 / 4))
     {
         survey.shorten(max_rows);

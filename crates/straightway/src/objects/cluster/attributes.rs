@@ -16,7 +16,7 @@ use crate::storage::Storage;
 ///
 /// A copy stored by an earlier release lacks attributes. They are then fetched from other members and added to the copy. If no member has
 /// them, the result is empty. If a member does not respond, the result is only `Cache-Control: no-cache`.
-pub(super) async fn of(
+pub(super) async fn load(
     cluster: &Cluster,
     storage: &Storage,
     entry: &Entry,
@@ -38,12 +38,12 @@ pub(super) async fn of(
         }
     };
     if let Some(object) = here.filter(|_| !found.is_empty()) {
-        complete(storage, entry, object, found.clone()).await;
+        backfill_attributes(storage, entry, object, found.clone()).await;
     }
     found
 }
 
-async fn complete(storage: &Storage, entry: &Entry, object: &Object, attributes: Bytes) {
+async fn backfill_attributes(storage: &Storage, entry: &Entry, object: &Object, attributes: Bytes) {
     let left_ms = entry.expires_ms.saturating_sub(now_ms());
     let ttl = (entry.expires_ms != 0).then(|| Duration::from_millis(left_ms));
     if let Err(error) = storage.renew(object, attributes, ttl).await {

@@ -5,13 +5,13 @@ use tokio::time::Instant;
 
 use super::member::ClusterObjects;
 use super::questions::{MemberQuestion, ask};
-use crate::objects::count::{CountBatch, CountScope, ObjectCount, PATIENCE};
+use crate::objects::count::{COUNT_TIMEOUT, CountBatch, CountScope, ObjectCount};
 
 /// Maximum number of key hashes collected from all members when counting their cached responses. Each takes 24 bytes of memory.
 const MAX_HASHES: usize = 250_000;
 
 impl ClusterObjects {
-    /// Counts the cached responses that match `covered` across all members. Stops after [`PATIENCE`] with a partial count.
+    /// Counts the cached responses that match `covered` across all members. Stops after [`COUNT_TIMEOUT`] with a partial count.
     pub(in crate::objects) async fn count(&self, covered: &CountScope) -> ObjectCount {
         let members = self.cluster.catalogue().members();
         let max_hashes = MAX_HASHES / members.len().max(1);
@@ -38,7 +38,7 @@ impl ClusterObjects {
         covered: &CountScope,
         max_hashes: usize,
     ) -> (Vec<u64>, ObjectCount) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + COUNT_TIMEOUT;
         let mut hashes = Vec::new();
         let mut missing = Vec::new();
         let mut cursor = Some(0);

@@ -8,41 +8,41 @@ use tokio::time::{sleep, timeout};
 
 use crate::clock::now_ms;
 use crate::config::groups;
-use crate::objects::names::{KEEP_PREFIX, MARK, is_object_key};
+use crate::objects::names::{KEEP_PREFIX, OBJECT_KEY_PREFIX, is_object_key};
 use crate::storage::Storage;
 
 /// Maximum number of directory entries to scan when looking for a member's data folder.
-const MAX_ENTRIES: usize = 1000;
+const MAX_SCANNED_ENTRIES: usize = 1000;
 /// Maximum number of data folders listed in an error message.
-const MAX_NAMED: usize = 3;
+const MAX_LISTED_FOLDERS: usize = 3;
 /// Maximum number of cache entries that [`warn_of_member`] examines for leftover cluster objects. Without a limit, it would scan the whole
 /// cache after a crash.
-const MAX_OBJECTS: usize = 100;
+const MAX_SCANNED_OBJECTS: usize = 100;
 /// The timeout for searching the cache for leftover cluster objects in [`warn_of_member`].
-const MAX_TIME: Duration = Duration::from_secs(2);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long startup waits for another member to supply a missing record of kept content. See [`check_keeps`].
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
-const RECORD_PAUSE: Duration = Duration::from_millis(250);
+const RECORD_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Refuses to found a new cluster if the cache holds cluster objects but `data_dir` records no membership. The cache file or the data
 /// folder may have been renamed, in which case the node would leave its cluster by accident.
 ///
 /// # Errors
 /// [`ClusterError::Config`] says what was found and what to do.
-pub(crate) async fn check_new(
+pub(crate) async fn check_new_cluster(
     storage: &Storage,
     cache_path: &Path,
     data_dir: &Path,
 ) -> Result<(), ClusterError> {
-    if member_in(data_dir)?.is_some() || !has_objects(storage, usize::MAX).await {
+    if read_member_id(data_dir)?.is_some() || !has_objects(storage, usize::MAX).await {
         return Ok(());
     }
     let folders = [cache_path.parent(), data_dir.parent()];
-    let mut found: Vec<_> = folders.into_iter().flatten().flat_map(members_below).collect();
+    let mut found: Vec<_> = folders.into_iter().flatten().flat_map(find_member_folders).collect();
     found.sort();
     found.dedup();
     let named: Vec<_> =
-        found.iter().take(MAX_NAMED).map(|path| path.display().to_string()).collect();
+        found.iter().take(MAX_LISTED_FOLDERS).map(|path| path.display().to_string()).collect();
     let hint = if named.is_empty() {
         String::new()
     } else {
@@ -83,7 +83,7 @@ pub(crate) async fn check_keeps(
                     return;
                 }
             }
-            sleep(RECORD_PAUSE).await;
+            sleep(RECORD_RETRY_DELAY).await;
         }
     };
     let Some(lost) = records.first() else { return Ok(()) };
@@ -101,14 +101,14 @@ pub(crate) async fn check_keeps(
 
 /// Logs a warning if the data folder or cache belongs to a cluster member. Called when the node starts without `--cluster`.
 pub(crate) async fn warn_of_member(storage: &Storage, data_dir: &Path) {
-    if let Ok(Some(member)) = member_in(data_dir) {
+    if let Ok(Some(member)) = read_member_id(data_dir) {
         tracing::warn!(
             data_dir = %data_dir.display(),
             member,
             "this node is a member of a cluster but was started without --cluster, so it does not serve the cluster's objects; \
              start it with --cluster to go on as that member"
         );
-    } else if timeout(MAX_TIME, has_objects(storage, MAX_OBJECTS)).await == Ok(true) {
+    } else if timeout(SCAN_TIMEOUT, has_objects(storage, MAX_SCANNED_OBJECTS)).await == Ok(true) {
         tracing::warn!(
             "the cache holds objects of a cluster, which this node does not serve; to go on as a member, start it with --cluster \
              and name the member's folder with --data-dir"
@@ -117,14 +117,14 @@ pub(crate) async fn warn_of_member(storage: &Storage, data_dir: &Path) {
 }
 
 /// Returns the member ID recorded in the data folder `folder`, if any.
-fn member_in(folder: &Path) -> Result<Option<u64>, ClusterError> {
+fn read_member_id(folder: &Path) -> Result<Option<u64>, ClusterError> {
     let record = Identity::read_record(folder)?;
     Ok(record.map(|record| record.raft_id).filter(|id| *id != 0))
 }
 
 /// Whether the cache holds any cluster object. Examines no more than `at_most` entries.
 async fn has_objects(storage: &Storage, at_most: usize) -> bool {
-    let mut walk = storage.walk_prefix(MARK, 0).await;
+    let mut walk = storage.walk_prefix(OBJECT_KEY_PREFIX, 0).await;
     for _ in 0..at_most {
         let Some(found) = walk.next().await else { break };
         if found.is_ok_and(|meta| is_object_key(&meta.key)) {
@@ -134,9 +134,9 @@ async fn has_objects(storage: &Storage, at_most: usize) -> bool {
     false
 }
 
-fn members_below(folder: &Path) -> Vec<PathBuf> {
+fn find_member_folders(folder: &Path) -> Vec<PathBuf> {
     let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
-    let paths = entries.take(MAX_ENTRIES).flatten().map(|entry| entry.path());
-    paths.filter(|path| matches!(member_in(path), Ok(Some(_)))).collect()
+    let paths = entries.take(MAX_SCANNED_ENTRIES).flatten().map(|entry| entry.path());
+    paths.filter(|path| matches!(read_member_id(path), Ok(Some(_)))).collect()
 }

@@ -1,7 +1,7 @@
 //! The responses of origins in this member's cache, page by page, in an order that all members share.
 //!
 //! A response's *place* is its key, if that is the same on all members. The variants and other forms of a URL, its *family*, have keys
-//! that are not. Their places are the [`common_key`] and a running number, so a family is always read as a whole.
+//! that are not. Their places are the [`cluster_wide_key`] and a running number, so a family is always read as a whole.
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::ObjectMeta;
 use straightway_cluster::net::MAX_CALL_BYTES;
 
-use crate::objects::names::{common_key, family_of_key, is_url, name_of_key, url_of_key};
+use crate::objects::names::{cluster_wide_key, family_of_key, is_url, name_of_key, url_of_key};
 use crate::objects::{ObjectError, sorted};
 use crate::storage::Storage;
 
 /// Maximum encoded size of a page's entries. The rest of the cluster message is reserved for [`ResponsePage::through`].
 const PAGE_BYTES: usize = MAX_CALL_BYTES - 8 * 1024;
 /// The time limit for building a page, after which a shorter page is returned.
-const PAGE_TIME: Duration = Duration::from_millis(500);
+const MAX_PAGE_TIME: Duration = Duration::from_millis(500);
 /// Maximum number of cache entries, such as `Vary` variants, listed for one URL.
-const MAX_FAMILY: usize = 1024;
+const MAX_ENTRIES_PER_URL: usize = 1024;
 /// Number of keys read per batch.
-const KEYS_AHEAD: usize = 512;
+const BATCH_KEYS: usize = 512;
 
 /// One page of a listing of the origin responses that a member has cached.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -102,7 +102,7 @@ pub(super) async fn page(
             }
             page.responses.push(response);
         }
-        if began.elapsed() > PAGE_TIME && Some(start.as_str()) > after {
+        if began.elapsed() > MAX_PAGE_TIME && Some(start.as_str()) > after {
             page.through = page.responses.last().map(|last| last.place.clone()).max(Some(start));
             break;
         }
@@ -117,9 +117,9 @@ async fn describe(
 ) -> Result<Vec<ListedResponse>, ObjectError> {
     let mut found = Vec::new();
     for key in family {
-        let Some(mut meta) = storage.listed(key).await? else { continue };
+        let Some(mut meta) = storage.meta_for_listing(key).await? else { continue };
         storage.responses().add_sliced_len(&mut meta).await;
-        found.push(ListedResponse::new(common_key(key), meta));
+        found.push(ListedResponse::new(cluster_wide_key(key), meta));
     }
     found.sort_by(|left, right| (&left.place, left.len).cmp(&(&right.place, right.len)));
     if family.first().is_some_and(|key| family_of_key(key).is_some()) {
@@ -152,7 +152,7 @@ impl Keys<'_> {
         let mut family = Vec::new();
         let mut next = Some(first);
         while let Some(key) = next {
-            if is_url(&key) && name_of_key(&key).is_some() && family.len() < MAX_FAMILY {
+            if is_url(&key) && name_of_key(&key).is_some() && family.len() < MAX_ENTRIES_PER_URL {
                 family.push(key);
             }
             next = self.next_if(|key| family_of_key(key) == Some(start.as_str())).await?;
@@ -166,9 +166,9 @@ impl Keys<'_> {
     ) -> Result<Option<String>, ObjectError> {
         if self.ahead.is_empty() && !self.has_ended {
             let keys =
-                sorted::keys(self.storage, self.prefix, self.from.as_deref(), KEYS_AHEAD).await?;
+                sorted::keys(self.storage, self.prefix, self.from.as_deref(), BATCH_KEYS).await?;
             self.from = keys.last().cloned();
-            self.has_ended = keys.len() < KEYS_AHEAD;
+            self.has_ended = keys.len() < BATCH_KEYS;
             self.ahead = keys.into();
         }
         let is_next = self.ahead.front().is_some_and(|key| fits(key));

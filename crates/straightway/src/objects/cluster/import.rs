@@ -17,7 +17,7 @@ use straightway_cluster::catalogue::Condition;
 use straightway_cluster::{Cluster, ClusterError, ObjectInfo};
 use tokio::time::{Instant, sleep};
 
-use super::store::options;
+use super::store::store_options;
 use crate::clock::now_ms;
 use crate::objects::fields::StoredFields;
 use crate::objects::names::{is_object_key, is_url, object_key};
@@ -27,18 +27,18 @@ use straightway_proxy::{BackgroundHasher, MissedPurges, is_response};
 /// The file in the data folder that marks that the import is complete.
 const MARKER: &str = "imported";
 /// Number of bytes copied at a time.
-const STEP: u64 = 64 * 1024;
+const COPY_CHUNK_BYTES: u64 = 64 * 1024;
 /// Time between two reports of the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of attempts to import an object.
-const TRIES: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The timeout for each check that the cluster is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of objects removed at a time.
 const REMOVAL_BATCH: usize = 64;
 /// Maximum number of distinct error messages in the import summary. Further errors are counted as "other reasons".
-const REASONS: usize = 16;
+const MAX_DISTINCT_ERRORS: usize = 16;
 
 /// Whether this member still has to import or remove the objects that it cached before it joined the cluster.
 pub(crate) fn is_due(data_dir: &Path) -> bool {
@@ -90,8 +90,11 @@ pub(crate) async fn run(
                 continue;
             }
             Ok(meta) => {
-                let brought =
-                    if alone { insist(cluster, storage, &meta).await } else { Ok(Brought::Here) };
+                let brought = if alone {
+                    import_with_retries(cluster, storage, &meta).await
+                } else {
+                    Ok(Brought::Here)
+                };
                 done.count(brought);
                 gone.push(meta.key);
             }
@@ -110,7 +113,7 @@ pub(crate) async fn run(
     }
     discard(storage, &mut gone).await;
     let evicted = storage.stats().evictions.saturating_sub(evicted);
-    done.tell(alone, evicted);
+    done.log_summary(alone, evicted);
     // This cache may have been in the cluster before.
     if !storage.keep_names().is_empty() {
         storage.responses().missed_purges(MissedPurges::OtherCache).await?;
@@ -150,14 +153,15 @@ impl Done {
             Ok(Brought::Gone) => {}
             Err(error) => {
                 let reason = error.to_string();
-                let known = self.left_out.len() < REASONS || self.left_out.contains_key(&reason);
+                let known = self.left_out.len() < MAX_DISTINCT_ERRORS
+                    || self.left_out.contains_key(&reason);
                 let reason = if known { reason } else { "other reasons".to_owned() };
                 *self.left_out.entry(reason).or_default() += 1;
             }
         }
     }
 
-    fn tell(&self, alone: bool, evicted: u64) {
+    fn log_summary(&self, alone: bool, evicted: u64) {
         let objects = self.objects;
         match (alone, objects) {
             (false, 0) => {}
@@ -196,7 +200,7 @@ enum NotImported {
 }
 
 /// Imports an object, and retries after errors that may be temporary.
-async fn insist(
+async fn import_with_retries(
     cluster: &Cluster,
     storage: &Storage,
     meta: &ObjectMeta,
@@ -210,7 +214,7 @@ async fn insist(
             )) => return Err(error.into()),
             // An object that is given up here is lost, so a pause of the disk is no reason.
             Err(_) if storage.is_stalled() => sleep(RETRY_DELAY).await,
-            Err(error) if tries < TRIES => {
+            Err(error) if tries < MAX_ATTEMPTS => {
                 tracing::debug!(key = meta.key, %error, "an object could not be imported; trying again");
                 tries += 1;
                 sleep(RETRY_DELAY).await;
@@ -241,7 +245,7 @@ async fn import(
         len: Some(meta.len),
         digest: None,
         content_type: meta.content_type.clone().unwrap_or_default(),
-        content_encoding: StoredFields::decode(object.attributes()).coding(),
+        content_encoding: StoredFields::decode(object.attributes()).content_encoding(),
         tags: meta.tags.clone(),
         expires_ms: meta.expires_ms.unwrap_or(0),
         last_modified_ms: meta.last_modified_ms,
@@ -253,13 +257,13 @@ async fn import(
     } else {
         cluster.new_object_with_attributes()
     };
-    let options = options(&info, now_ms());
+    let options = store_options(&info, now_ms());
     let mut writer = storage.writer(&object_key(new.id()), info.len, options).await?;
     writer.set_attributes(attributes)?;
     let mut hasher = BackgroundHasher::new(Sha256::new(), |sha256, bytes| sha256.update(bytes));
     let mut at = 0;
     while at < object.len() {
-        let end = at.saturating_add(STEP).min(object.len());
+        let end = at.saturating_add(COPY_CHUNK_BYTES).min(object.len());
         let chunk = object.read(at..end, Reason::Relocate).await?;
         hasher.update(chunk.clone()).await.map_err(|_| CacheError::Closed)?;
         writer.write(&chunk).await?;

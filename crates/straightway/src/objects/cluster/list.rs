@@ -11,7 +11,7 @@ use crate::objects::names::AFTER_OBJECTS;
 use crate::objects::page::{ObjectPage, PageCursor};
 
 /// The timeout for each member's response to a listing request.
-const PATIENCE: Duration = Duration::from_secs(2);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ClusterObjects {
     /// Lists up to `limit` objects whose keys start with `prefix` and sort after `after`.
@@ -22,7 +22,7 @@ impl ClusterObjects {
         after: Option<&str>,
     ) -> ObjectPage {
         let now = now_ms();
-        let page = self.cluster.catalogue().list(prefix, of_clients(after), limit);
+        let page = self.cluster.catalogue().list(prefix, skip_internal_keys(after), limit);
         let full = page.last().filter(|_| page.len() == limit);
         let cursor = full.map(|last| PageCursor::Key(last.key.to_string()));
         let live = page.iter().filter(|entry| entry.live(now));
@@ -49,7 +49,8 @@ impl ClusterObjects {
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
         let question = MemberQuestion::List { prefix, after, until: end.clone(), limit };
-        let (answers, missing) = ask_all::<ResponsePage>(&self.cluster, &question, PATIENCE).await;
+        let (answers, missing) =
+            ask_all::<ResponsePage>(&self.cluster, &question, MEMBER_TIMEOUT).await;
         let mut all = BTreeMap::new();
         for ResponsePage { responses, through } in answers {
             end = end.into_iter().chain(through).min();
@@ -71,12 +72,12 @@ impl ClusterObjects {
         after: Option<&str>,
         at_most: usize,
     ) -> Vec<String> {
-        let page = self.cluster.catalogue().list(prefix, of_clients(after), at_most);
+        let page = self.cluster.catalogue().list(prefix, skip_internal_keys(after), at_most);
         page.iter().map(|entry| entry.key.to_string()).collect()
     }
 }
 
 /// Advances the listing cursor `after` past the catalogue's internal keys, which sort first, so that only uploaded objects are listed.
-pub(super) fn of_clients(after: Option<&str>) -> Option<&str> {
+pub(super) fn skip_internal_keys(after: Option<&str>) -> Option<&str> {
     after.max(Some(AFTER_OBJECTS))
 }

@@ -28,7 +28,7 @@ use crate::storage::Storage;
 use crate::validators::etag;
 
 /// The capacity, in batches, of the queue of removed cluster objects whose local copies are still to be deleted.
-const FORGET_QUEUE: usize = 1024;
+const REMOVAL_QUEUE_CAPACITY: usize = 1024;
 
 /// Connects the cluster to this node. Publishes committed changes to the live feed, applies purges, answers other members' requests, and
 /// reports lost local copies.
@@ -70,10 +70,10 @@ impl ClusterObserver {
     }
 
     /// Attaches the opened cache, and spawns a task that deletes the local copies of objects that the cluster has removed.
-    pub(crate) fn open(&self, storage: &Storage) {
+    pub(crate) fn attach_storage(&self, storage: &Storage) {
         // Set once, at the start.
         let _ = self.answering.set((storage.clone(), Handle::current()));
-        let (sender, mut objects) = mpsc::channel(FORGET_QUEUE);
+        let (sender, mut objects) = mpsc::channel(REMOVAL_QUEUE_CAPACITY);
         let store = CacheStore::new(storage.clone());
         if self.forget.set(sender).is_ok() {
             boxed::spawn(async move {
@@ -86,7 +86,7 @@ impl ClusterObserver {
     }
 
     /// Runs `change`, such as a purge, to completion. Blocks the calling thread, which applies the Raft log.
-    fn apply(&self, change: impl Future<Output = ()>) {
+    fn apply_blocking(&self, change: impl Future<Output = ()>) {
         if let Some((_, runtime)) = self.answering.get() {
             runtime.block_on(change.boxed_local());
         }
@@ -94,24 +94,24 @@ impl ClusterObserver {
 
     /// Waits until the whole cache is purged, or a Raft snapshot that may have skipped such a purge is installed. Returns at once if that
     /// has happened since the last call.
-    pub(super) async fn emptied(&self) {
+    pub(super) async fn wait_for_full_purge(&self) {
         self.emptied.notified().await;
     }
 
     /// Stores the cluster handle. Called once the cluster has started.
-    pub(crate) fn joined(&self, cluster: Cluster) {
+    pub(crate) fn set_cluster(&self, cluster: Cluster) {
         // Set once, at the start.
         let _ = self.cluster.set(cluster);
     }
 
-    fn about(&self, kind: Kind, entry: &Entry) {
-        self.feed.tell(&EventRef { kind, key: &entry.key, ..EventRef::default() });
+    fn publish_event(&self, kind: Kind, entry: &Entry) {
+        self.feed.publish(&EventRef { kind, key: &entry.key, ..EventRef::default() });
     }
 
-    fn stored_entry(&self, entry: &Entry) {
+    fn publish_stored(&self, entry: &Entry) {
         let meta = meta_of(entry);
         let etag = etag::of(&meta);
-        self.feed.tell(&EventRef {
+        self.feed.publish(&EventRef {
             kind: Kind::Stored,
             key: &entry.key,
             len: meta.len,
@@ -132,10 +132,10 @@ impl Observer for ClusterObserver {
             | Event::Expired(entry)
             | Event::Evicted(entry)
                 if entry.key.starts_with(KEEP_PREFIX) => {}
-            Event::Stored(entry) => self.stored_entry(entry),
-            Event::Removed(entry) => self.about(Kind::Removed, entry),
-            Event::Expired(entry) => self.about(Kind::Expired, entry),
-            Event::Evicted(entry) => self.about(Kind::Evicted, entry),
+            Event::Stored(entry) => self.publish_stored(entry),
+            Event::Removed(entry) => self.publish_event(Kind::Removed, entry),
+            Event::Expired(entry) => self.publish_event(Kind::Expired, entry),
+            Event::Evicted(entry) => self.publish_event(Kind::Evicted, entry),
             Event::Purged { scope, value, .. } => {
                 let scope = match scope {
                     Purged::Key => Scope::Key,
@@ -143,13 +143,13 @@ impl Observer for ClusterObserver {
                     Purged::Tag => Scope::Tag,
                     Purged::All => Scope::All,
                 };
-                self.feed.tell_purge(value, scope);
+                self.feed.publish_purge(value, scope);
                 if scope == Scope::All {
                     self.emptied.notify_one();
                 }
             }
             Event::Joined(member) | Event::Changed(member) | Event::Left(member) => {
-                self.feed.tell(&EventRef {
+                self.feed.publish(&EventRef {
                     kind: Kind::Member,
                     key: &member.id.to_string(),
                     ..EventRef::default()
@@ -159,15 +159,15 @@ impl Observer for ClusterObserver {
     }
 
     fn purging(&self, index: u64, scope: Purged, value: &str) {
-        self.apply(self.member.purge(index, &purge_of(scope, value)));
+        self.apply_blocking(self.member.purge(index, &purge_of(scope, value)));
     }
 
     fn attached(&self, index: u64, attachment: &[u8]) {
-        self.apply(self.member.apply_entry(index, attachment));
+        self.apply_blocking(self.member.apply_entry(index, attachment));
     }
 
     fn purging_softly(&self, index: u64, scope: Purged, value: &str) {
-        self.apply(self.member.purge_softly(index, &purge_of(scope, value)));
+        self.apply_blocking(self.member.purge_softly(index, &purge_of(scope, value)));
     }
 
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
@@ -199,18 +199,18 @@ impl Observer for ClusterObserver {
     fn skipping(&self, index: u64) {
         let is_new = self.is_new.load(Ordering::Acquire);
         let why = if is_new { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
-        self.apply(self.member.skip_entries(index, why));
+        self.apply_blocking(self.member.skip_entries(index, why));
         self.emptied.notify_one();
     }
 
     fn skipped(&self) {
-        self.feed.tell(&EventRef { kind: Kind::Gap, ..EventRef::default() });
+        self.feed.publish(&EventRef { kind: Kind::Gap, ..EventRef::default() });
     }
 
     fn leader(&self, term: u64, leader: RaftId) {
         tracing::info!(leader, term, "the cluster has a leader");
         let key = leader.to_string();
-        self.feed.tell(&EventRef { kind: Kind::Leader, key: &key, ..EventRef::default() });
+        self.feed.publish(&EventRef { kind: Kind::Leader, key: &key, ..EventRef::default() });
     }
 
     fn forget(&self, objects: Vec<ObjectId>) {

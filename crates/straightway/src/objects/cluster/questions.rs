@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use straightway_cluster::Cluster;
 use straightway_cluster::catalogue::Member;
 
-use super::link::reason;
+use super::link::to_call_error;
 use crate::objects::count::CountScope;
 
 pub(crate) use crate::objects::page::MissingMember;
@@ -56,7 +56,7 @@ pub(crate) async fn ask<A: DeserializeOwned>(
     let missing = |reason| MissingMember { id: member.id, name: member.name.clone(), reason };
     let question = serde_json::to_vec(question).map_err(|error| missing(error.to_string()))?;
     let answer = cluster.ask(member.id, question.into(), patience).await;
-    let answer = answer.map_err(|error| missing(reason(error).0))?;
+    let answer = answer.map_err(|error| missing(to_call_error(error).0))?;
     serde_json::from_slice(&answer)
         .map_err(|error| missing(format!("its answer cannot be read: {error}")))
 }

@@ -28,7 +28,7 @@ impl ClusterObjects {
         key: &str,
         headers: &HeaderMap,
     ) -> Result<ObjectLocation, ObjectError> {
-        let consistency = consistency(headers)?;
+        let consistency = parse_consistency(headers)?;
         let entry = self.cluster.read(key, consistency).await?;
         let Some(entry) = entry.filter(|entry| entry.live(now_ms())) else {
             return Ok(ObjectLocation::Nothing);
@@ -38,7 +38,8 @@ impl ClusterObjects {
             // The copy was evicted or lost while the cluster could not be notified.
             self.cluster.lost(entry.object);
         }
-        let attributes = attributes::of(&self.cluster, &self.storage, &entry, here.as_ref()).await;
+        let attributes =
+            attributes::load(&self.cluster, &self.storage, &entry, here.as_ref()).await;
         let description = ObjectDescription { entry, attributes };
         Ok(match here {
             Some(object) => ObjectLocation::Here(object, Some(description)),
@@ -55,25 +56,25 @@ impl ClusterObjects {
         &self,
         key: &str,
     ) -> Result<Option<ObjectMeta>, ObjectError> {
-        Ok(self.live(key).await?.map(|entry| meta_of(&entry)))
+        Ok(self.live_entry(key).await?.map(|entry| meta_of(&entry)))
     }
 
     /// Returns whether an object exists under `key`, and marks the local copy as recently used.
     pub(in crate::objects) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
-        let Some(entry) = self.live(key).await? else { return Ok(false) };
+        let Some(entry) = self.live_entry(key).await? else { return Ok(false) };
         // Without a copy here, one of another member is fetched when it is asked for.
         self.storage.touch(&object_key(entry.object)).await?;
         Ok(true)
     }
 
-    async fn live(&self, key: &str) -> Result<Option<Arc<Entry>>, ObjectError> {
+    async fn live_entry(&self, key: &str) -> Result<Option<Arc<Entry>>, ObjectError> {
         let entry = self.cluster.read(key, Consistency::Local).await?;
         Ok(entry.filter(|entry| entry.live(now_ms())))
     }
 
     /// Handles a failed read of an object's local copy. For corruption or an I/O error, reports the copy as damaged and returns `Ok(())`,
     /// so that the caller can retry the lookup and use another member's copy. Other errors are returned.
-    pub(in crate::objects) fn unreadable(
+    pub(in crate::objects) fn handle_read_error(
         &self,
         description: Option<&ObjectDescription>,
         error: CacheError,
@@ -93,7 +94,7 @@ fn report_damage(cluster: &Cluster, entry: &Entry, error: CacheError) -> Result<
     Ok(())
 }
 
-fn consistency(headers: &HeaderMap) -> Result<Consistency, ObjectError> {
+fn parse_consistency(headers: &HeaderMap) -> Result<Consistency, ObjectError> {
     match headers.get(CONSISTENCY).map(http::HeaderValue::as_bytes) {
         None => Ok(Consistency::Local),
         Some(value) if value.eq_ignore_ascii_case(b"local") => Ok(Consistency::Local),

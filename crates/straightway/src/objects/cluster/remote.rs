@@ -35,35 +35,38 @@ impl RemoteObject {
     }
 
     /// Starts copying the object to this node, and returns the incoming stream. Returns `None` if the object is already stored locally.
-    pub(crate) async fn whole(&self) -> Result<Option<ArrivingObject>, ObjectError> {
+    pub(crate) async fn fetch_whole(&self) -> Result<Option<ArrivingObject>, ObjectError> {
         let entry = &self.description.entry;
         let Fetched::Arriving(mut chunks) = self.cluster.fetch(entry).await? else {
             return Ok(None);
         };
         match chunks.next().await {
-            Some(Ok(first)) => Ok(Some(self.arriving(first, chunks))),
+            Some(Ok(first)) => Ok(Some(self.arriving_object(first, chunks))),
             Some(Err(error)) => Err(error.into()),
             None if chunks.stored().await => Ok(None),
-            None => self.part(0..entry.len).await.map(Some),
+            None => self.fetch_range(0..entry.len).await.map(Some),
         }
     }
 
     /// Starts to fetch a part of the object, without storing it here.
-    pub(crate) async fn part(&self, range: Range<u64>) -> Result<ArrivingObject, ObjectError> {
+    pub(crate) async fn fetch_range(
+        &self,
+        range: Range<u64>,
+    ) -> Result<ArrivingObject, ObjectError> {
         let mut chunks = self.cluster.fetch_range(&self.description.entry, range)?;
         match chunks.next().await {
-            Some(Ok(first)) => Ok(self.arriving(first, chunks)),
+            Some(Ok(first)) => Ok(self.arriving_object(first, chunks)),
             Some(Err(error)) => Err(error.into()),
             None => Err(ObjectError::NoBytes),
         }
     }
 
     /// Copies the object into this node's cache. Returns `false` if the cache has no room for it.
-    pub(crate) async fn bring(&self) -> Result<bool, ObjectError> {
+    pub(crate) async fn copy_to_cache(&self) -> Result<bool, ObjectError> {
         Ok(self.cluster.bring(&self.description.entry).await?)
     }
 
-    fn arriving(&self, first: Bytes, chunks: Chunks) -> ArrivingObject {
+    fn arriving_object(&self, first: Bytes, chunks: Chunks) -> ArrivingObject {
         let cluster = self.cluster.clone();
         let storage = self.storage.clone();
         let entry = self.description.entry.clone();
@@ -73,7 +76,7 @@ impl RemoteObject {
 
 /// How long a slow reader waits for the object to be stored locally, after falling behind the download from another member. It then fetches
 /// the rest separately. The wait is short because its client receives nothing meanwhile.
-const SILENCE: Duration = Duration::from_secs(2);
+const LOCAL_COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A [`BodySource`] that streams an object from other cluster members.
 struct Members {
@@ -91,7 +94,7 @@ impl BodySource for Members {
 
     fn rest(mut self: Box<Self>, range: Range<u64>) -> RestSearch {
         Box::pin(async move {
-            let _ = timeout(SILENCE, self.chunks.stored()).await;
+            let _ = timeout(LOCAL_COPY_TIMEOUT, self.chunks.stored()).await;
             // Another reader may have brought it.
             if let Ok(Some(object)) = open(&self.storage, &self.entry).await {
                 return Ok(RestLocation::Here(object));

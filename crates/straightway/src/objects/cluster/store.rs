@@ -41,7 +41,7 @@ impl CacheStore {
     }
 }
 
-fn failed(what: &'static str) -> impl FnOnce(CacheError) -> StoreError {
+fn store_error(what: &'static str) -> impl FnOnce(CacheError) -> StoreError {
     move |error| match error {
         CacheError::NoSpace { len } | CacheError::TooLarge { len, .. } => {
             StoreError::Full { len: Some(len) }
@@ -56,7 +56,8 @@ impl ObjectStore for CacheStore {
         id: ObjectId,
     ) -> BoxFuture<'_, Result<Option<Box<dyn ObjectReader>>, StoreError>> {
         Box::pin(async move {
-            let object = self.0.open(&object_key(id)).await.map_err(failed("opening an object"))?;
+            let object =
+                self.0.open(&object_key(id)).await.map_err(store_error("opening an object"))?;
             Ok(object.map(|object| Box::new(Reader::new(object)) as Box<dyn ObjectReader>))
         })
     }
@@ -67,7 +68,7 @@ impl ObjectStore for CacheStore {
     ) -> BoxFuture<'_, Result<Option<(ObjectInfo, Bytes)>, StoreError>> {
         Box::pin(async move {
             let found =
-                self.0.describe(&object_key(id)).await.map_err(failed("reading an object"))?;
+                self.0.describe(&object_key(id)).await.map_err(store_error("reading an object"))?;
             Ok(found.map(|(meta, attributes)| (info_of(&meta), attributes)))
         })
     }
@@ -78,12 +79,12 @@ impl ObjectStore for CacheStore {
         info: &'a ObjectInfo,
     ) -> BoxFuture<'a, Result<Box<dyn ObjectSink>, StoreError>> {
         Box::pin(async move {
-            let options = options(info, now_ms());
+            let options = store_options(info, now_ms());
             let writer = self
                 .0
                 .writer(&object_key(id), info.len, options)
                 .await
-                .map_err(failed("storing an object"))?;
+                .map_err(store_error("storing an object"))?;
             let hasher = BackgroundHasher::new(Sha256::new(), |sha256, bytes| sha256.update(bytes));
             Ok(Box::new(Sink { writer, hasher }) as Box<dyn ObjectSink>)
         })
@@ -102,7 +103,7 @@ impl ObjectStore for CacheStore {
 }
 
 /// Builds the cache options for storing a cluster object. They omit the object's key and tags, which only the catalogue holds.
-pub(crate) fn options(info: &ObjectInfo, now_ms: u64) -> StoreOptions {
+pub(crate) fn store_options(info: &ObjectInfo, now_ms: u64) -> StoreOptions {
     let ttl = (info.expires_ms != 0)
         .then(|| Duration::from_millis(info.expires_ms.saturating_sub(now_ms)));
     StoreOptions {
@@ -157,7 +158,7 @@ impl ObjectReader for Reader {
             // Copied into a pooled buffer, because encryption reads the bytes, and reading the mapping of a truncated file would
             // crash the process.
             let read = self.object.read(offset..end, Reason::Encrypt).await;
-            let bytes = read.map_err(failed("reading an object"))?;
+            let bytes = read.map_err(store_error("reading an object"))?;
             if end < self.object.len() {
                 self.object.prefetch(end..end.saturating_add(1 << 20).min(self.object.len()));
             }
@@ -166,7 +167,7 @@ impl ObjectReader for Reader {
     }
 }
 
-fn not_hashed(error: std::io::Error) -> StoreError {
+fn hash_error(error: std::io::Error) -> StoreError {
     StoreError::Failed { what: "hashing an object", source: error.into() }
 }
 
@@ -180,8 +181,8 @@ struct Sink {
 impl ObjectSink for Sink {
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            self.hasher.update(chunk.clone()).await.map_err(not_hashed)?;
-            self.writer.write(&chunk).await.map_err(failed("storing an object"))
+            self.hasher.update(chunk.clone()).await.map_err(hash_error)?;
+            self.writer.write(&chunk).await.map_err(store_error("storing an object"))
         })
     }
 
@@ -190,7 +191,7 @@ impl ObjectSink for Sink {
     }
 
     fn set_attributes(&mut self, attributes: Bytes) -> Result<(), StoreError> {
-        self.writer.set_attributes(attributes).map_err(failed("storing an object"))
+        self.writer.set_attributes(attributes).map_err(store_error("storing an object"))
     }
 
     fn finish(
@@ -199,11 +200,11 @@ impl ObjectSink for Sink {
     ) -> BoxFuture<'static, Result<[u8; 32], StoreError>> {
         Box::pin(async move {
             let Self { writer, mut hasher } = *self;
-            let computed: [u8; 32] = hasher.finish().await.map_err(not_hashed)?.finalize().into();
+            let computed: [u8; 32] = hasher.finish().await.map_err(hash_error)?.finalize().into();
             if digest.is_some_and(|announced| announced != computed) {
                 return Err(StoreError::Digest);
             }
-            writer.finish(Some(computed)).await.map_err(failed("storing an object"))?;
+            writer.finish(Some(computed)).await.map_err(store_error("storing an object"))?;
             Ok(computed)
         })
     }

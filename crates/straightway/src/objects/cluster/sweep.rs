@@ -16,16 +16,17 @@ use crate::storage::Storage;
 /// started its PUT confirms that it gave up. The confirmation is needed because a slow PUT can store bytes long before it commits.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
 /// The shorter interval between scans for orphaned copies after a full purge, when the user expects the cache to empty promptly.
-const AFTER_PURGE: Duration = Duration::from_secs(2);
-/// Maximum number of scans at the short [`AFTER_PURGE`] interval after a full purge. They stop early when a scan finds no orphaned copies.
+const POST_PURGE_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum number of scans at the short [`POST_PURGE_INTERVAL`] interval after a full purge. They stop early when a scan finds no orphaned
+/// copies.
 const SWEEPS_AFTER_PURGE: u32 = 8;
 /// How long to wait for the cluster to be ready before a scan for orphaned copies. The scan is skipped on timeout.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of objects that the scan for orphaned copies checks before each pause.
-const OBJECTS_PER_PAUSE: usize = 256;
-const PAUSE: Duration = Duration::from_millis(50);
+const BATCH_OBJECTS: usize = 256;
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// Maximum number of suspected orphans remembered from one scan to the next. Later scans find the rest.
-const MAX_REMEMBERED: usize = 65_536;
+const MAX_SUSPECTED_ORPHANS: usize = 65_536;
 
 /// Periodically removes local copies that the cluster's catalogue does not refer to. Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster, storage: Storage, observer: Arc<ClusterObserver>) {
@@ -33,18 +34,20 @@ pub(crate) async fn run(cluster: Cluster, storage: Storage, observer: Arc<Cluste
     let mut before = HashSet::new();
     let mut early_sweeps = 0;
     loop {
-        if early_sweeps == 0 && timeout(SWEEP_INTERVAL, observer.emptied()).await.is_ok() {
+        if early_sweeps == 0
+            && timeout(SWEEP_INTERVAL, observer.wait_for_full_purge()).await.is_ok()
+        {
             early_sweeps = SWEEPS_AFTER_PURGE;
         }
         if early_sweeps > 0 {
             early_sweeps -= 1;
-            sleep(AFTER_PURGE).await;
+            sleep(POST_PURGE_INTERVAL).await;
         }
         // Without answers of other members, the local catalogue may be outdated.
-        if !cluster.ready(PATIENCE).await {
+        if !cluster.ready(READY_TIMEOUT).await {
             continue;
         }
-        let unknown = look(&cluster, &storage).await;
+        let unknown = find_suspected_orphans(&cluster, &storage).await;
         let twice = unknown.iter().filter(|id| before.contains(*id)).copied();
         let gone = cluster.abandoned(twice).await;
         if !gone.is_empty() {
@@ -61,11 +64,11 @@ pub(crate) async fn run(cluster: Cluster, storage: Storage, observer: Arc<Cluste
     }
 }
 
-async fn look(cluster: &Cluster, storage: &Storage) -> HashSet<ObjectId> {
+async fn find_suspected_orphans(cluster: &Cluster, storage: &Storage) -> HashSet<ObjectId> {
     let mut walk = storage.walk();
     let mut unknown = HashSet::new();
     let mut looked = 0;
-    while unknown.len() < MAX_REMEMBERED {
+    while unknown.len() < MAX_SUSPECTED_ORPHANS {
         match walk.next().await {
             Some(Ok(meta)) => {
                 let object = object_of_key(&meta.key);
@@ -77,8 +80,8 @@ async fn look(cluster: &Cluster, storage: &Storage) -> HashSet<ObjectId> {
             None => break,
         }
         looked += 1;
-        if looked % OBJECTS_PER_PAUSE == 0 {
-            sleep(PAUSE).await;
+        if looked % BATCH_OBJECTS == 0 {
+            sleep(BATCH_DELAY).await;
         }
     }
     unknown

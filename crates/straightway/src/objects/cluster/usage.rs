@@ -5,41 +5,41 @@ use straightway_cluster::Cluster;
 use straightway_proxy::Routes;
 use straightway_proxy::usage::{UsageCounter, UsageSurvey};
 
-use super::list::of_clients;
+use super::list::skip_internal_keys;
 use super::questions::{MemberQuestion, MissingMember, ask_all};
-use crate::objects::usage::in_turn;
+use crate::objects::usage::run_exclusively;
 
 /// The timeout for a member's disk usage report.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of catalogue entries read per batch. Applying the Raft log is blocked during each batch.
-const PAGE: usize = 1000;
+const BATCH_ENTRIES: usize = 1000;
 
 /// Collects disk usage reports for `prefix` from all members and the catalogue. Also returns the members that did not respond.
 ///
 /// # Errors
 /// A message for the operator.
-pub(crate) async fn surveys(
+pub(crate) async fn collect_surveys(
     cluster: &Cluster,
     (prefix, host): (String, String),
 ) -> Result<(Vec<UsageSurvey>, Vec<MissingMember>), String> {
     let question = MemberQuestion::Usage { prefix: prefix.clone(), host };
-    let (mut surveys, missing) = ask_all(cluster, &question, PATIENCE).await;
+    let (mut surveys, missing) = ask_all(cluster, &question, SURVEY_TIMEOUT).await;
     let cluster = cluster.clone();
-    surveys.push(in_turn(move || Ok(of_catalogue(&cluster, &prefix))).await?);
+    surveys.push(run_exclusively(move || Ok(survey_catalogue(&cluster, &prefix))).await?);
     Ok((surveys, missing))
 }
 
 /// Sums the sizes of the cluster's objects under `prefix`. Each object counts once, however many copies it has.
-fn of_catalogue(cluster: &Cluster, prefix: &str) -> UsageSurvey {
+fn survey_catalogue(cluster: &Cluster, prefix: &str) -> UsageSurvey {
     let routes = Routes::default();
     let mut counting = UsageCounter::new(&routes, prefix, "");
     for range in counting.ranges() {
-        let mut page = cluster.catalogue().list(&range, of_clients(None), PAGE);
+        let mut page = cluster.catalogue().list(&range, skip_internal_keys(None), BATCH_ENTRIES);
         while let Some(last) = page.last() {
             for entry in &page {
                 counting.add(&entry.key, entry.len, &[]);
             }
-            page = cluster.catalogue().list(&range, Some(&last.key), PAGE);
+            page = cluster.catalogue().list(&range, Some(&last.key), BATCH_ENTRIES);
         }
     }
     counting.finish()

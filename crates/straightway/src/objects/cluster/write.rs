@@ -8,7 +8,7 @@ use straightway_cluster::{
 use straightway_proxy::TimedWriter;
 
 use super::member::ClusterObjects;
-use super::store::{meta_of, options as cache_options};
+use super::store::{meta_of, store_options};
 use crate::clock::now_ms;
 use crate::objects::fields::StoredFields;
 use crate::objects::names::object_key;
@@ -33,7 +33,7 @@ impl ClusterObjects {
         options: ObjectOptions,
         condition: WriteCondition<'_>,
     ) -> Result<(TimedWriter, ClusterPut<'_>), ObjectError> {
-        let condition = self.agreed(key, condition).await?;
+        let condition = self.check_condition(key, condition).await?;
         let now_ms = now_ms();
         let ttl = options.ttl.or(self.default_ttl);
         let lifetime_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
@@ -42,7 +42,7 @@ impl ClusterObjects {
             len: options.len,
             digest: None,
             content_type: options.content_type.unwrap_or_default(),
-            content_encoding: options.fields.coding(),
+            content_encoding: options.fields.content_encoding(),
             tags: options.tags,
             expires_ms: lifetime_ms
                 .map_or(0, |lifetime_ms| now_ms.saturating_add(lifetime_ms).max(1)),
@@ -58,7 +58,7 @@ impl ClusterObjects {
             self.cluster.new_object_with_attributes()
         };
         let name = object_key(object.id());
-        let mut writer = self.storage.writer(&name, info.len, cache_options(&info, now_ms)).await?;
+        let mut writer = self.storage.writer(&name, info.len, store_options(&info, now_ms)).await?;
         writer.set_attributes(fields)?;
         let put = ClusterPut { member: self, object, info, condition };
         Ok((writer, put))
@@ -71,36 +71,36 @@ impl ClusterObjects {
         condition: WriteCondition<'_>,
     ) -> Result<(), ObjectError> {
         let mut expected = Agreed::Any;
-        if !condition.is_any() {
-            let entry = self.current(key).await?.ok_or(ObjectError::NotFound)?;
-            condition.judge(Some(&meta_of(&entry)))?;
+        if !condition.is_unconditional() {
+            let entry = self.current_entry(key).await?.ok_or(ObjectError::NotFound)?;
+            condition.evaluate(Some(&meta_of(&entry)))?;
             expected = Agreed::Version(entry.index);
         }
         match self.cluster.remove(key, expected).await {
             Ok(Some(true)) => Ok(()),
             Ok(Some(false)) => Err(ObjectError::NotFound),
             Ok(None) => Err(ObjectError::Precondition),
-            Err(error) => Err(refused(error)),
+            Err(error) => Err(to_object_error(error)),
         }
     }
 
     /// Checks a request's condition against the current entry, and returns the condition that the cluster must check again when it commits
     /// the change.
-    async fn agreed(
+    async fn check_condition(
         &self,
         key: &str,
         condition: WriteCondition<'_>,
     ) -> Result<Agreed, ObjectError> {
-        if condition.is_any() {
+        if condition.is_unconditional() {
             return Ok(Agreed::Any);
         }
-        let entry = self.current(key).await?;
-        condition.judge(entry.as_deref().map(meta_of).as_ref())?;
+        let entry = self.current_entry(key).await?;
+        condition.evaluate(entry.as_deref().map(meta_of).as_ref())?;
         Ok(entry.map_or(Agreed::Absent, |entry| Agreed::Version(entry.index)))
     }
 
     /// The key's current entry, from a linearizable read.
-    async fn current(&self, key: &str) -> Result<Option<Arc<Entry>>, ObjectError> {
+    async fn current_entry(&self, key: &str) -> Result<Option<Arc<Entry>>, ObjectError> {
         let entry = self.cluster.read(key, Consistency::Linearizable).await?;
         Ok(entry.filter(|entry| entry.live(now_ms())))
     }
@@ -121,7 +121,8 @@ impl ClusterPut<'_> {
             info.expires_ms = info.expires_ms.saturating_add(waited_ms);
         }
         let earlier = member.cluster.catalogue().get(&info.key);
-        info.last_modified_ms = changed_ms(now_ms, earlier.map(|entry| entry.last_modified_ms));
+        info.last_modified_ms =
+            next_modified_ms(now_ms, earlier.map(|entry| entry.last_modified_ms));
         let stored = writer.finish(Some(digest)).await?;
         info.len = Some(stored.len);
         info.digest = Some(digest);
@@ -129,23 +130,23 @@ impl ClusterPut<'_> {
             Ok(PutOutcome::Created) => Ok(false),
             Ok(PutOutcome::Replaced) => Ok(true),
             Ok(PutOutcome::Failed) => Err(ObjectError::Precondition),
-            Err(error) => Err(refused(error)),
+            Err(error) => Err(to_object_error(error)),
         }
     }
 }
 
-/// Maximum number of milliseconds by which a modification time from [`changed_ms`] may lie in the future.
-const MOST_AHEAD_MS: u64 = 10_000;
+/// Maximum number of milliseconds by which a modification time from [`next_modified_ms`] may lie in the future.
+const MAX_FUTURE_MS: u64 = 10_000;
 
 /// Returns a new version's modification time: one second after the previous version's `earlier_ms`, clamped to
-/// `now_ms..=now_ms + MOST_AHEAD_MS`. Date-based conditional requests can then tell the versions apart, even if they were stored in the
+/// `now_ms..=now_ms + MAX_FUTURE_MS`. Date-based conditional requests can then tell the versions apart, even if they were stored in the
 /// same second or by members with skewed clocks.
-fn changed_ms(now_ms: u64, earlier_ms: Option<u64>) -> u64 {
+fn next_modified_ms(now_ms: u64, earlier_ms: Option<u64>) -> u64 {
     let next_ms = earlier_ms.map_or(0, |earlier| earlier.saturating_add(1000));
-    next_ms.clamp(now_ms, now_ms.saturating_add(MOST_AHEAD_MS))
+    next_ms.clamp(now_ms, now_ms.saturating_add(MAX_FUTURE_MS))
 }
 
-fn refused(error: ClusterError) -> ObjectError {
+fn to_object_error(error: ClusterError) -> ObjectError {
     tracing::debug!(%error, "a change failed");
     match error {
         ClusterError::Store(StoreError::Full { .. }) => ObjectError::NoRoom,
@@ -155,7 +156,7 @@ fn refused(error: ClusterError) -> ObjectError {
 
 #[cfg(test)]
 mod tests {
-    use super::changed_ms;
+    use super::next_modified_ms;
 
     #[test]
     fn a_version_has_a_later_second_than_the_one_before() {
@@ -166,7 +167,7 @@ mod tests {
             (Some(51_200), 52_200),
             (Some(90_000), 60_500),
         ] {
-            assert_eq!(changed_ms(50_500, earlier), expected, "{earlier:?}");
+            assert_eq!(next_modified_ms(50_500, earlier), expected, "{earlier:?}");
         }
     }
 }

@@ -10,12 +10,12 @@ use crate::objects::page::{ObjectPage, PageCursor};
 use crate::objects::{ObjectError, sorted};
 
 /// Maximum number of objects examined for one page, because each may cost a disk read.
-const MAX_LOOKED_AT: usize = 10_000;
+const MAX_SCANNED_OBJECTS: usize = 10_000;
 /// The time limit for building one page of a listing.
-const MAX_TIME: Duration = Duration::from_secs(5);
+const MAX_PAGE_TIME: Duration = Duration::from_secs(5);
 
 impl LocalObjects {
-    /// Reads a page of at most `limit` objects. It ends earlier after [`MAX_LOOKED_AT`] objects or [`MAX_TIME`].
+    /// Reads a page of at most `limit` objects. It ends earlier after [`MAX_SCANNED_OBJECTS`] objects or [`MAX_PAGE_TIME`].
     pub(in crate::objects) async fn list(
         &self,
         prefix: &str,
@@ -26,8 +26,8 @@ impl LocalObjects {
         let place = place.map_err(|_| ObjectError::Invalid("cursor is not a number".to_owned()))?;
         let mut walk = self.storage.walk_prefix(prefix, place).await;
         let mut objects = Vec::new();
-        let deadline = Instant::now() + MAX_TIME;
-        for _ in 0..MAX_LOOKED_AT {
+        let deadline = Instant::now() + MAX_PAGE_TIME;
+        for _ in 0..MAX_SCANNED_OBJECTS {
             if objects.len() == limit {
                 break;
             }

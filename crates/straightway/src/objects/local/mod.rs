@@ -3,5 +3,5 @@ mod list;
 mod read;
 mod write;
 
-pub(super) use read::{LocalObjects, unreadable};
+pub(super) use read::{LocalObjects, map_read_error};
 pub(super) use write::LocalPut;

@@ -45,7 +45,7 @@ impl LocalObjects {
 }
 
 /// Converts an error from reading an object into the error for the client. A corrupt object is reported as not found.
-pub(in crate::objects) fn unreadable(error: CacheError) -> ObjectError {
+pub(in crate::objects) fn map_read_error(error: CacheError) -> ObjectError {
     match error {
         // The object turned out to be damaged. For the client it does not exist.
         CacheError::Corrupt { .. } => ObjectError::NotFound,

@@ -33,7 +33,7 @@ impl LocalObjects {
         options: ObjectOptions,
         condition: WriteCondition<'a>,
     ) -> Result<(TimedWriter, LocalPut<'a>), ObjectError> {
-        let Judged { expect, stored_ms } = self.judge(key, condition).await?;
+        let Judged { expect, stored_ms } = self.check_condition(key, condition).await?;
         let ObjectOptions { len, content_type, ttl, tags, fields } = options;
         let options = StoreOptions { content_type, ttl, tags, expect, last_modified_ms: None };
         let writer = self.storage.writer(key, len, options).await?;
@@ -48,21 +48,25 @@ impl LocalObjects {
         condition: WriteCondition<'_>,
     ) -> Result<(), ObjectError> {
         let mut expect = Expect::Any;
-        if !condition.is_any() {
+        if !condition.is_unconditional() {
             // The version that the condition was judged by is the one that is removed, or none is.
             let object = self.storage.open_to_change(key).await?.ok_or(ObjectError::NotFound)?;
-            condition.judge(Some(object.meta()))?;
+            condition.evaluate(Some(object.meta()))?;
             expect = Expect::Version(object.version());
         }
         if self.storage.remove_if(key, expect).await? { Ok(()) } else { Err(ObjectError::NotFound) }
     }
 
-    async fn judge(&self, key: &str, condition: WriteCondition<'_>) -> Result<Judged, ObjectError> {
-        if condition.is_any() {
+    async fn check_condition(
+        &self,
+        key: &str,
+        condition: WriteCondition<'_>,
+    ) -> Result<Judged, ObjectError> {
+        if condition.is_unconditional() {
             return Ok(Judged { expect: Expect::Any, stored_ms: None });
         }
         let object = self.storage.open_to_change(key).await?;
-        condition.judge(object.as_ref().map(Object::meta))?;
+        condition.evaluate(object.as_ref().map(Object::meta))?;
         Ok(Judged {
             expect: object
                 .as_ref()
@@ -85,19 +89,19 @@ impl LocalPut<'_> {
         writer.set_attributes(self.fields.encode()?)?;
         match writer.finish(Some(digest)).await {
             Ok(stored) => Ok(stored.replaced),
-            Err(CacheError::PreconditionFailed { .. }) => Err(self.judge_again().await),
+            Err(CacheError::PreconditionFailed { .. }) => Err(self.commit_conflict_error().await),
             Err(error) => Err(error.into()),
         }
     }
 
     /// Chooses the error for a conditional PUT whose precondition failed at commit. Returns `Precondition` if another request changed the
     /// object, or the retryable `Moved` if the cache merely relocated it on disk.
-    async fn judge_again(&self) -> ObjectError {
+    async fn commit_conflict_error(&self) -> ObjectError {
         // The competing change may share a write with this one, and is not visible until that write ends.
         if let Err(error) = self.local.storage.wait_for_changes().await {
             return error.into();
         }
-        match self.local.judge(self.key, self.condition).await {
+        match self.local.check_condition(self.key, self.condition).await {
             Ok(now) if now.stored_ms == self.stored_ms => ObjectError::Moved,
             // Replaced by the same bytes: the other request was first all the same.
             Ok(_) => ObjectError::Precondition,

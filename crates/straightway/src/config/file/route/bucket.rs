@@ -8,7 +8,7 @@ use super::transport::read;
 use crate::config::bucket_key;
 use crate::config::file::findings::ConfigFindings;
 use crate::config::settings::{HostHeader, OriginAddress, RouteSettings};
-use crate::config::values::{path, text_of};
+use crate::config::values::{parse_path, read_text};
 
 const MAX_REGION_BYTES: usize = 64;
 
@@ -21,18 +21,22 @@ pub(super) fn check(
 ) {
     let Some(at) = table.get("s3_region").map(toml::Spanned::span) else {
         if let Some(value) = table.get("s3_addressing") {
-            found.wrong(&value.span(), "s3_addressing needs s3_region; add that, or leave it out");
+            found.add_error(
+                &value.span(),
+                "s3_addressing needs s3_region; add that, or leave it out",
+            );
         }
         return;
     };
-    let faults = found.errors();
+    let faults = found.error_count();
     let mut bucket =
-        BucketSettings::new(read(table, "s3_region", found, region).unwrap_or_default());
+        BucketSettings::new(read(table, "s3_region", found, parse_region).unwrap_or_default());
     bucket.is_virtual_host = read(table, "s3_addressing", found, is_virtual_host);
     let sends_token =
         route.request_headers.set.iter().any(|(name, _)| name == "x-amz-security-token");
     bucket.key = read(table, "credentials_file", found, |file: &str| {
-        bucket_key::read(&text_of(&path(file))?, sends_token).map_err(|why| format!("{file} {why}"))
+        bucket_key::read(&read_text(&parse_path(file))?, sends_token)
+            .map_err(|why| format!("{file} {why}"))
     });
     route.bucket = Some(bucket);
     // `/models` would also take `/models-old`, which may be another bucket.
@@ -53,18 +57,18 @@ pub(super) fn check(
         ("request_headers", logs_in, "the signature is the authorization; leave that header out"),
     ] {
         if let Some(value) = table.get(key).filter(|_| is_wrong) {
-            found.wrong(&value.span(), why);
+            found.add_error(&value.span(), why);
         }
     }
-    if found.errors() == faults && !Route::new(route.clone()).names_buckets() {
-        found.wrong(
+    if found.error_count() == faults && !Route::new(route.clone()).names_buckets() {
+        found.add_error(
             &at,
             "the origin names no bucket; write it as \"https://HOST/BUCKET/\", or add s3_addressing = \"virtual\" if its host names one",
         );
     }
 }
 
-fn region(text: &str) -> Result<String, String> {
+fn parse_region(text: &str) -> Result<String, String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     if (1..=MAX_REGION_BYTES).contains(&text.len()) && text.bytes().all(is_plain) {
         Ok(text.to_owned())

@@ -31,27 +31,30 @@ pub(super) fn check(
     for (key, value) in table {
         let name: &str = key.get_ref();
         if DECIDED_BY_PRESET.contains(&name) {
-            found.wrong(
+            found.add_error(
                 &key.span(),
                 format!("the preset of a mirror decides on {name}; leave it out"),
             );
         } else if name == "path" && value.get_ref().as_str().is_some_and(|path| path.contains('*'))
         {
-            found.wrong(&value.span(), "the path of a mirror is a prefix; write it without a star");
+            found.add_error(
+                &value.span(),
+                "the path of a mirror is a prefix; write it without a star",
+            );
         } else if name == "path" && about.has_fixed_path && route.path != about.path {
             let message = format!(
                 "clients ask a {} mirror only at {}; leave the path out, and tell several of them apart by host",
                 about.name, about.path
             );
-            found.wrong(&value.span(), message);
+            found.add_error(&value.span(), message);
         } else if name == "host_header" && route.host_header == HostHeader::Client {
-            found.wrong(&value.span(), "a mirror asks its origin under one name for all clients; write that name, or leave it out");
+            found.add_error(&value.span(), "a mirror asks its origin under one name for all clients; write that name, or leave it out");
         }
     }
 }
 
 /// Parses `xet_from`, the file size threshold for using Hugging Face's Xet transfer protocol. Rejects values above [`XET_FROM`].
-pub(super) fn xet_from(text: &str) -> Result<Option<u64>, String> {
+pub(super) fn parse_xet_from(text: &str) -> Result<Option<u64>, String> {
     match size(text)? {
         len @ ..=XET_FROM => Ok(Some(len)),
         _ => Err(format!(

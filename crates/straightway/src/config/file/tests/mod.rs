@@ -186,7 +186,7 @@ fn the_host_header_of_the_node_is_for_its_origin_alone() {
         "host_header = 'client'\n[[route]]\npath = '/a/'\norigin = 'http://a'",
     );
     assert_eq!(file.findings.len(), 1, "{:?}", file.findings);
-    file.forgive(&toml::toml! { origin = ["http://b"] });
+    file.drop_overridden_findings(&toml::toml! { origin = ["http://b"] });
     assert_eq!(file.findings, []);
     let flags = MoreOptions { origin: vec!["http://b".into()], ..MoreOptions::default() };
     let routes = flags.over(file.more).settings().expect("good").routes;
@@ -230,7 +230,11 @@ fn settings_of_a_cluster_keep_no_other_node_from_starting() {
         ("cluster = true\ncluster_listen = 1", false),
     ] {
         let file = ConfigFile::from_text(text);
-        assert_eq!((file.findings.len(), file.refusal().is_none()), (1, is_usable), "{text}");
+        assert_eq!(
+            (file.findings.len(), file.combined_error().is_none()),
+            (1, is_usable),
+            "{text}"
+        );
     }
 }
 
@@ -240,20 +244,23 @@ fn a_flag_replaces_an_origin_and_all_doubts_about_it() {
         "origin = ['./no such folder', 'http://a']\n[[route]]\norigin = 'http://b'",
     );
     assert_eq!(file.findings.len(), 2, "{:?}", file.findings);
-    file.forgive(&toml::toml! { origin = ["http://c"] });
+    file.drop_overridden_findings(&toml::toml! { origin = ["http://c"] });
     assert_eq!(file.findings, []);
 }
 
 #[test]
 fn a_flag_replaces_a_wrong_value_but_no_wrong_key() {
     let mut file = ConfigFile::from_text("size = \"1XB\"\nttl = \"1x\"");
-    file.forgive(&toml::toml! { size = "1GiB" });
+    file.drop_overridden_findings(&toml::toml! { size = "1GiB" });
     assert_eq!(file.findings.len(), 1);
-    let refusal = file.refusal().expect("ttl is wrong");
+    let refusal = file.combined_error().expect("ttl is wrong");
     let source = std::error::Error::source(&refusal).map(ToString::to_string);
     assert!(source.is_some_and(|fault| fault.contains(":2:7: ttl: ")));
-    assert!(ConfigFile::from_text("size = \"1XB\"").usable().is_ok(), "a flag may replace it");
-    assert!(ConfigFile::from_text("sise = 1").usable().is_err());
+    assert!(
+        ConfigFile::from_text("size = \"1XB\"").ensure_usable().is_ok(),
+        "a flag may replace it"
+    );
+    assert!(ConfigFile::from_text("sise = 1").ensure_usable().is_err());
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub(super) async fn call(
     let deadline = &Mutex::new(Instant::now() + timeout);
     let send = |message| async move {
         let left = deadline.lock().saturating_duration_since(Instant::now());
-        let part = cluster.ask(member, message, left).await.map_err(reason)?;
+        let part = cluster.ask(member, message, left).await.map_err(to_call_error)?;
         *deadline.lock() = Instant::now() + timeout;
         Ok(part)
     };
@@ -61,7 +61,7 @@ where
 {
     match send([CALL_PREFIX, &encode(call)?].concat().into()).await {
         Ok(first) => {
-            let json = parts::collect(first, send).await?;
+            let json = parts::reassemble(first, send).await?;
             MemberAnswer::from_json(&json).map_err(|error| unreadable(&error))
         }
         Err(CallError(reason)) if reason.contains(previous::UNKNOWN_QUESTION) => {
@@ -79,11 +79,11 @@ async fn pull(
     if !cluster.answers(member) {
         return Err("it cannot be reached".into());
     }
-    let mut pull = cluster.pull_unlogged(member, encode(call)?).await.map_err(reason)?;
+    let mut pull = cluster.pull_unlogged(member, encode(call)?).await.map_err(to_call_error)?;
     // The line ends with a chunk.
     let mut line = Vec::new();
     while !line.ends_with(b"\n") && line.len() < MAX_LINE_BYTES {
-        let chunk = pull.next_chunk().await.map_err(reason)?;
+        let chunk = pull.next_chunk().await.map_err(to_call_error)?;
         line.extend_from_slice(&chunk.ok_or("its answer is cut off")?);
     }
     let rest = stream::unfold(pull, move |mut pull| async move {
@@ -219,7 +219,7 @@ fn unreadable(error: &serde_json::Error) -> CallError {
 }
 
 /// Converts a cluster error into a short message about the called member, such as "it cannot be reached".
-pub(in crate::objects::cluster) fn reason(error: ClusterError) -> CallError {
+pub(in crate::objects::cluster) fn to_call_error(error: ClusterError) -> CallError {
     match error {
         ClusterError::Refused { reason } => CallError(reason),
         ClusterError::Unreachable { .. } => "it cannot be reached".into(),

@@ -41,7 +41,7 @@ impl ClusterLink for RaftLink {
     }
 
     fn member(&self, member: u64) -> Option<PeerMember> {
-        self.cluster.catalogue().member(member).as_deref().map(peer)
+        self.cluster.catalogue().member(member).as_deref().map(to_peer_member)
     }
 
     fn answers(&self, member: u64) -> bool {
@@ -61,11 +61,11 @@ impl ClusterLink for RaftLink {
             KeeperChoice::AnyMember => self.cluster.keeper(key),
             KeeperChoice::LastingFirst => self.cluster.lasting_keeper(key),
         };
-        keeper.as_deref().map(peer)
+        keeper.as_deref().map(to_peer_member)
     }
 
     fn ranking(&self, key: &str) -> Vec<PeerMember> {
-        self.cluster.ranking(key).iter().map(|member| peer(member)).collect()
+        self.cluster.ranking(key).iter().map(|member| to_peer_member(member)).collect()
     }
 
     fn proof_for(&self, member: u64) -> Option<String> {
@@ -136,7 +136,7 @@ impl ClusterLink for RaftLink {
     }
 }
 
-fn peer(member: &Member) -> PeerMember {
+fn to_peer_member(member: &Member) -> PeerMember {
     let listener = member.addresses.iter().find_map(|text| text.parse::<SocketAddr>().ok());
     PeerMember {
         id: member.id,

@@ -13,5 +13,5 @@ mod parts;
 mod previous;
 mod records;
 
-pub(super) use calls::{CallServer, reason};
+pub(super) use calls::{CallServer, to_call_error};
 pub(crate) use member::RaftLink;

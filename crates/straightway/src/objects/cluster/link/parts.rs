@@ -18,7 +18,7 @@ const PART_BYTES: usize = MAX_CALL_BYTES - 16;
 /// Maximum total size of a multi-part response.
 const MAX_ANSWER_BYTES: u64 = 1 << 30;
 /// Maximum number of multi-part responses buffered at a time. Beyond that, the oldest is dropped.
-const MAX_HELD: usize = 64;
+const MAX_HELD_ANSWERS: usize = 64;
 /// Maximum total size of the buffered responses. Beyond that, the oldest are dropped.
 const MAX_HELD_BYTES: usize = 2 << 30;
 /// How long a buffered multi-part response is retained after the last fetch of a part. Frees the memory if the caller has disappeared.
@@ -46,13 +46,13 @@ impl HeldAnswers {
     /// Returns the first message-sized part of `answer`. If more parts follow, buffers `answer` so that the caller can fetch them.
     pub(super) fn first_part(&self, answer: Bytes) -> Result<Bytes, CallError> {
         if answer.len() <= PART_BYTES {
-            return Ok(part(0, &answer, 0));
+            return Ok(encode_part(0, &answer, 0));
         }
         let number = getrandom::u64().map_err(|error| CallError(error.to_string()))?;
-        let first = part(number, &answer, 0);
+        let first = encode_part(number, &answer, 0);
         let mut held = self.0.lock();
         held.push_back(HeldAnswer { number, bytes: answer, expires: Instant::now() + LIFETIME });
-        while held.len() > MAX_HELD
+        while held.len() > MAX_HELD_ANSWERS
             || held.iter().map(|answer| answer.bytes.len()).sum::<usize>() > MAX_HELD_BYTES
         {
             held.pop_front();
@@ -80,11 +80,11 @@ impl HeldAnswers {
         if bytes.len().saturating_sub(offset) <= PART_BYTES {
             held.retain(|answer| answer.number != number);
         }
-        Ok(part(number, &bytes, offset))
+        Ok(encode_part(number, &bytes, offset))
     }
 }
 
-fn part(number: u64, answer: &[u8], offset: usize) -> Bytes {
+fn encode_part(number: u64, answer: &[u8], offset: usize) -> Bytes {
     let rest = answer.get(offset..).unwrap_or_default();
     let len = answer.len() as u64;
     [&number.to_le_bytes(), &len.to_le_bytes(), &rest[..rest.len().min(PART_BYTES)]].concat().into()
@@ -92,7 +92,7 @@ fn part(number: u64, answer: &[u8], offset: usize) -> Bytes {
 
 /// Reassembles a multi-part response by fetching the parts after `first`. `send` delivers one message to the responding member and returns
 /// the reply.
-pub(super) async fn collect<F>(
+pub(super) async fn reassemble<F>(
     first: Bytes,
     send: impl Fn(Bytes) -> F,
 ) -> Result<Vec<u8>, CallError>
@@ -135,7 +135,7 @@ mod tests {
         let send = |request: Bytes| {
             ready(answers.later_part(&serde_json::from_slice(&request).expect("a request")))
         };
-        collect(first, send).await
+        reassemble(first, send).await
     }
 
     #[tokio::test]
@@ -160,7 +160,7 @@ mod tests {
             tokio::time::sleep(LIFETIME / 2).await;
             answers.later_part(&serde_json::from_slice(&request).expect("a request"))
         };
-        assert!(collect(fetched, send_slowly).await.is_ok());
+        assert!(reassemble(fetched, send_slowly).await.is_ok());
         assert!(answers.0.lock().is_empty(), "the other answer has expired");
     }
 
@@ -168,8 +168,9 @@ mod tests {
     async fn answers_that_are_not_fetched_make_room_for_newer_ones() {
         let answers = HeldAnswers::default();
         let long = Bytes::from(vec![7; PART_BYTES + 1]);
-        let mut firsts: Vec<_> =
-            (0..=MAX_HELD).map(|_| answers.first_part(long.clone()).expect("a part")).collect();
+        let mut firsts: Vec<_> = (0..=MAX_HELD_ANSWERS)
+            .map(|_| answers.first_part(long.clone()).expect("a part"))
+            .collect();
         assert!(fetch(&answers, firsts.remove(0)).await.is_err());
         assert!(fetch(&answers, firsts.remove(0)).await.is_ok());
     }

@@ -23,7 +23,7 @@ use super::parts::{self, HeldAnswers};
 /// The error message that the previous release returns for a request that it cannot parse.
 pub(super) const UNKNOWN_QUESTION: &str = "it does not know the question; upgrade it";
 /// The error message for a `keep` request that cannot be parsed, which indicates that the sender is older than the previous release.
-const TOO_OLD: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
+const TOO_OLD_MESSAGE: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
 
 const KEEP: &[u8] = b"keep ";
 const STRIPES: &[u8] = b"stripes";
@@ -33,7 +33,7 @@ const INDEX: &[u8] = b"index ";
 const XET: &[u8] = b"xet ";
 
 /// Maximum encoded size of a list in a reply. The whole reply is limited to 64 KiB.
-const LIST_BYTES: usize = 48 << 10;
+const MAX_LIST_BYTES: usize = 48 << 10;
 
 /// The previous release's reply format for all requests about kept content. Each type of request uses only some of the fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ where
         MemberCall::Flush => MemberAnswer::Flush(decode(&reply)?),
         MemberCall::Shortages => MemberAnswer::Shortages(decode(&reply)?),
         MemberCall::Inventory(_) => {
-            MemberAnswer::Inventory(decode(&parts::collect(reply, send).await?)?)
+            MemberAnswer::Inventory(decode(&parts::reassemble(reply, send).await?)?)
         }
         MemberCall::Proxy(ProxyCall::Certificate) => MemberAnswer::Proxy(reply.to_vec().into()),
         MemberCall::Proxy(_) if reply.is_empty() => MemberAnswer::Proxy(Value::Null),
@@ -114,7 +114,7 @@ fn encode_call(call: &MemberCall) -> Vec<u8> {
 /// Decodes a call in the previous release's encoding. Returns `None` if `message` is not such a call.
 pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError>> {
     if let Some(call) = message.strip_prefix(KEEP) {
-        return Some(MemberCall::from_json(call).map_err(|_| TOO_OLD.into()));
+        return Some(MemberCall::from_json(call).map_err(|_| TOO_OLD_MESSAGE.into()));
     }
     if let Ok(call @ MemberCall::Inventory(_)) = MemberCall::from_json(message) {
         return Some(Ok(call));
@@ -141,7 +141,7 @@ pub(super) async fn encode_answer(
         MemberAnswer::Stores => encode(&KeepReply::default()),
         MemberAnswer::Content(contents) => encode(&KeepReply { contents, ..KeepReply::default() }),
         MemberAnswer::Losses(losses) => {
-            encode(&KeepReply { losses: fitting(losses).collect(), ..KeepReply::default() })
+            encode(&KeepReply { losses: take_while_fits(losses).collect(), ..KeepReply::default() })
         }
         MemberAnswer::Tagged { keys, cursor } => {
             encode(&KeepReply { keys, cursor, ..KeepReply::default() })
@@ -150,7 +150,7 @@ pub(super) async fn encode_answer(
         MemberAnswer::Pass(report) => encode(&report),
         MemberAnswer::Flush(is_flushed) => encode(&is_flushed),
         MemberAnswer::Shortages(shortages) => {
-            encode(&fitting(shortages).collect::<BTreeMap<_, _>>())
+            encode(&take_while_fits(shortages).collect::<BTreeMap<_, _>>())
         }
         MemberAnswer::Inventory(answer) => {
             return long_answers.first_part(parts::encode_long(answer).await?.into());
@@ -173,12 +173,12 @@ pub(super) async fn encode_answer(
     Ok(reply.into())
 }
 
-/// Yields the leading `items` whose JSON fits into [`LIST_BYTES`].
-fn fitting<T: Serialize>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+/// Yields the leading `items` whose JSON fits into [`MAX_LIST_BYTES`].
+fn take_while_fits<T: Serialize>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     let mut bytes = 0;
     items.into_iter().take_while(move |item| {
         bytes += encode(item).len() + 1;
-        bytes <= LIST_BYTES
+        bytes <= MAX_LIST_BYTES
     })
 }
 
