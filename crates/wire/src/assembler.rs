@@ -40,12 +40,12 @@ impl ChunkAssembler {
     }
 
     /// Number of incomplete messages.
-    pub(crate) fn open(&self) -> usize {
+    pub(crate) fn incomplete_count(&self) -> usize {
         self.open.len()
     }
 
     /// Handles the first or last frame of a chunked message. Returns the assembled message once its last frame completes it.
-    pub(crate) fn turn(
+    pub(crate) fn handle_begin_or_end(
         &mut self,
         header: &MessageHeader,
         part: StreamPart,
@@ -101,19 +101,19 @@ impl ChunkAssembler {
     }
 
     /// Checks the sequence number and length of an incoming chunk, and returns the chunk's byte offset in its message.
-    pub(crate) fn chunk(&mut self, part: StreamPart, len: usize) -> Result<usize, WireError> {
-        let open = self.next(part)?;
+    pub(crate) fn check_chunk(&mut self, part: StreamPart, len: usize) -> Result<usize, WireError> {
+        let open = self.advance_sequence(part)?;
         let reason = match len {
             0 => "has an empty chunk",
             len if len > CHUNK_BYTES => "has a chunk that is too long",
-            len if len > open.gather.missing() => "is longer than it said",
+            len if len > open.gather.missing_bytes() => "is longer than it said",
             _ => return Ok(open.gather.len()),
         };
         Err(WireError::Stream { id: part.id, reason })
     }
 
     /// Returns the buffer that collects the payload of the chunked message `id`.
-    pub(crate) fn gather(&mut self, id: u32) -> Result<&mut GatherBuffer, WireError> {
+    pub(crate) fn buffer_mut(&mut self, id: u32) -> Result<&mut GatherBuffer, WireError> {
         Ok(&mut self.find(id)?.gather)
     }
 
@@ -124,12 +124,12 @@ impl ChunkAssembler {
         id: u32,
         from: usize,
     ) -> Result<(), WireError> {
-        verify(header, self.find(id)?.gather.since(from))
+        verify(header, self.find(id)?.gather.bytes_from(from))
     }
 
     fn end(&mut self, part: StreamPart, aborted: bool) -> Result<Option<Frame>, WireError> {
-        let open = self.next(part)?;
-        if !aborted && open.gather.missing() > 0 {
+        let open = self.advance_sequence(part)?;
+        if !aborted && open.gather.missing_bytes() > 0 {
             return Err(WireError::Stream { id: part.id, reason: "is shorter than it said" });
         }
         let Some(index) = self.open.iter().position(|open| open.id == part.id) else {
@@ -143,7 +143,7 @@ impl ChunkAssembler {
         Ok(Some(Frame { header: open.header, payload: open.gather.finish() }))
     }
 
-    fn next(&mut self, part: StreamPart) -> Result<&mut Open, WireError> {
+    fn advance_sequence(&mut self, part: StreamPart) -> Result<&mut Open, WireError> {
         let open = self.find(part.id)?;
         if open.next != part.seq {
             return Err(WireError::Stream { id: part.id, reason: "has a gap" });
@@ -159,12 +159,12 @@ impl ChunkAssembler {
 
     /// Returns the time left until the first incomplete message times out, or `None` if no message is incomplete. `allowed` maps a
     /// message's length to its total timeout.
-    pub(crate) fn patience(&self, allowed: impl Fn(usize) -> Duration) -> Option<Duration> {
+    pub(crate) fn time_left(&self, allowed: impl Fn(usize) -> Duration) -> Option<Duration> {
         self.open.iter().map(|open| allowed(open.total).saturating_sub(open.waited)).min()
     }
 
     /// Charges `time` spent waiting for input against the timeout of every incomplete message.
-    pub(crate) fn waited(&mut self, time: Duration) {
+    pub(crate) fn charge_wait(&mut self, time: Duration) {
         for open in &mut self.open {
             open.waited = open.waited.saturating_add(time);
         }

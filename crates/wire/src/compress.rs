@@ -37,7 +37,7 @@ impl Compressor {
     pub fn agreed(features: u64) -> Result<Option<Self>, WireError> {
         if features & FEATURE_ZSTD != 0 {
             let zstd = bulk::Compressor::new(LEVEL)
-                .map_err(|_| refused(Compression::Zstd, "cannot be made: no memory"))?;
+                .map_err(|_| codec_error(Compression::Zstd, "cannot be made: no memory"))?;
             return Ok(Some(Self { codec: Compression::Zstd, zstd: Some(zstd) }));
         }
         let lz4 = features & FEATURE_LZ4 != 0;
@@ -108,20 +108,20 @@ impl Decompressor {
             Compression::Lz4 => FEATURE_LZ4,
         };
         if self.features & feature == 0 {
-            return Err(refused(codec, "was not agreed on"));
+            return Err(codec_error(codec, "was not agreed on"));
         }
         let len = uncompressed_len as usize;
         // One byte of LZ4 expands to at most 255, so a longer claim is false. Refuse it before allocating.
         if codec == Compression::Lz4 && len / 255 > payload.len() {
-            return Err(refused(codec, "is shorter than it says"));
+            return Err(codec_error(codec, "is shorter than it says"));
         }
         let plain = match codec {
             Compression::Zstd => self.zstd(&payload, len)?,
             Compression::Lz4 => lz4_flex::block::decompress(&payload, len)
-                .map_err(|_| refused(codec, "is damaged or longer than it says"))?,
+                .map_err(|_| codec_error(codec, "is damaged or longer than it says"))?,
         };
         if plain.len() != len {
-            return Err(refused(codec, "is shorter than it says"));
+            return Err(codec_error(codec, "is shorter than it says"));
         }
         header.payload_len = uncompressed_len;
         header.payload_crc = None;
@@ -132,18 +132,18 @@ impl Decompressor {
         const CODEC: Compression = Compression::Zstd;
         if self.zstd.is_none() {
             let made = bulk::Decompressor::new();
-            self.zstd = Some(made.map_err(|_| refused(CODEC, "cannot be read: no memory"))?);
+            self.zstd = Some(made.map_err(|_| codec_error(CODEC, "cannot be read: no memory"))?);
         }
         let Some(zstd) = &mut self.zstd else { return Ok(Vec::new()) };
         // `decompress` trusts the length in the payload. The length in the header was checked.
         let mut plain = Vec::with_capacity(len);
-        let damaged = |_| refused(CODEC, "is damaged or longer than it says");
+        let damaged = |_| codec_error(CODEC, "is damaged or longer than it says");
         zstd.decompress_to_buffer(payload, &mut plain).map_err(damaged)?;
         Ok(plain)
     }
 }
 
-pub(crate) fn refused(codec: Compression, reason: &'static str) -> WireError {
+pub(crate) fn codec_error(codec: Compression, reason: &'static str) -> WireError {
     let codec = match codec {
         Compression::Zstd => "zstd",
         Compression::Lz4 => "LZ4",

@@ -3,15 +3,15 @@
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 
 /// Longest input, in bytes, for which lookup tables are faster than the processor's instructions.
-const SHORT: usize = 24;
+const MAX_TABLE_INPUT_BYTES: usize = 24;
 /// CRC lookup tables: `TABLES[n][b]` is the contribution of byte `b` when `n` more bytes follow it.
-static TABLES: [[u32; 256]; 16] = tables();
+static TABLES: [[u32; 256]; 16] = build_tables();
 
 /// Computes the checksum of contiguous bytes.
 #[inline]
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    if bytes.len() <= SHORT {
-        !short(u32::MAX, bytes)
+    if bytes.len() <= MAX_TABLE_INPUT_BYTES {
+        !update_with_tables(u32::MAX, bytes)
     } else {
         narrow(crc_fast::checksum(Crc32Iscsi, bytes))
     }
@@ -34,7 +34,7 @@ pub(crate) fn crc32c_of_fixed(first: [u8; 8], last: [u8; 4]) -> u32 {
 }
 
 /// Adds a short input to `sum` with lookup tables, eight bytes at a time, then four.
-fn short(mut sum: u32, bytes: &[u8]) -> u32 {
+fn update_with_tables(mut sum: u32, bytes: &[u8]) -> u32 {
     let (eights, rest) = bytes.as_chunks::<8>();
     for eight in eights {
         let word = u64::from_le_bytes(*eight) ^ u64::from(sum);
@@ -61,7 +61,7 @@ fn short(mut sum: u32, bytes: &[u8]) -> u32 {
     sum
 }
 
-const fn tables() -> [[u32; 256]; 16] {
+const fn build_tables() -> [[u32; 256]; 16] {
     let mut tables = [[0; 256]; 16];
     let mut byte = 0_u32;
     while byte < 256 {
@@ -101,8 +101,8 @@ impl Crc32c {
     /// Adds `bytes` to the checksum.
     #[inline]
     pub fn update(&mut self, bytes: &[u8]) {
-        if bytes.len() <= SHORT {
-            self.0 = short(self.0, bytes);
+        if bytes.len() <= MAX_TABLE_INPUT_BYTES {
+            self.0 = update_with_tables(self.0, bytes);
         } else {
             let mut long = crc_fast::Digest::new_with_init_state(Crc32Iscsi, self.0.into());
             long.update(bytes);
@@ -134,7 +134,7 @@ mod tests {
         parts.update(b"56789");
         assert_eq!(parts.sum(), 0xe306_9283);
         let long: Vec<u8> = (0..=255).cycle().take(3000).collect();
-        for cut in [0, 1, 16, SHORT, SHORT + 1, 1500, 2999] {
+        for cut in [0, 1, 16, MAX_TABLE_INPUT_BYTES, MAX_TABLE_INPUT_BYTES + 1, 1500, 2999] {
             let mut parts = Crc32c::default();
             parts.update(&long[..cut]);
             parts.update(&long[cut..]);
@@ -153,12 +153,12 @@ mod tests {
 
     #[test]
     fn short_and_long_agree() {
-        let bytes: Vec<u8> = (0..=255).cycle().take(2 * SHORT).collect();
+        let bytes: Vec<u8> = (0..=255).cycle().take(2 * MAX_TABLE_INPUT_BYTES).collect();
         for from in 0..8 {
             for len in 0..=bytes.len() - from {
                 let bytes = &bytes[from..from + len];
                 let expected = crc_fast::checksum(Crc32Iscsi, bytes);
-                assert_eq!(u64::from(!short(u32::MAX, bytes)), expected, "{len}");
+                assert_eq!(u64::from(!update_with_tables(u32::MAX, bytes)), expected, "{len}");
             }
         }
     }

@@ -3,7 +3,7 @@ use bytes::Bytes;
 
 use crate::crc::crc32c;
 use crate::error::WireError;
-use crate::header::{MessageHeader, RequestId, StreamRole, fill, seal};
+use crate::header::{MessageHeader, RequestId, StreamRole, patch_payload_fields, seal};
 use crate::kind::MessageType;
 use crate::limits::{CHUNK_BYTES, Limits, MAX_MAX_MESSAGE};
 use crate::segments::{Mark, Segments};
@@ -56,7 +56,7 @@ pub fn end_frame(out: &mut Segments, mark: FrameMark) -> Result<(), WireError> {
         let reason = "its list was finished or cleared before it was ended".to_owned();
         return Err(WireError::Invalid { what: "a frame", reason });
     };
-    fill(header, len, sum);
+    patch_payload_fields(header, len, sum);
     Ok(())
 }
 

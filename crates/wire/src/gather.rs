@@ -7,11 +7,11 @@ use crate::limits::CHUNK_BYTES;
 
 /// For a message up to this length, the buffer grows to its final size in one step. This avoids copying a whole chunk again when the
 /// message is only slightly longer than a chunk.
-const WHOLE_BYTES: usize = 2 * CHUNK_BYTES;
+const MAX_SINGLE_GROW_BYTES: usize = 2 * CHUNK_BYTES;
 /// Maximum allocation for the first read of a payload. It is small, because the peer has only declared a length so far.
-const FIRST_BYTES: usize = 4 << 10;
+const MAX_INITIAL_BYTES: usize = 4 << 10;
 /// The factor by which a full payload buffer grows. A factor of 2 would reserve less memory, but reallocate more often.
-const GROWTH: usize = 4;
+const GROWTH_FACTOR: usize = 4;
 
 /// A buffer that reassembles a payload. It grows as bytes arrive, up to the declared length. It is not pooled, because Raft log entries
 /// keep references into it for a long time.
@@ -33,12 +33,12 @@ impl GatherBuffer {
     }
 
     /// Number of bytes that have not arrived.
-    pub(crate) fn missing(&self) -> usize {
+    pub(crate) fn missing_bytes(&self) -> usize {
         self.total - self.bytes.len()
     }
 
     /// The received bytes from `from` on.
-    pub(crate) fn since(&self, from: usize) -> &[u8] {
+    pub(crate) fn bytes_from(&self, from: usize) -> &[u8] {
         self.bytes.get(from..).unwrap_or_default()
     }
 
@@ -57,23 +57,23 @@ impl GatherBuffer {
 
     /// Appends bytes from `piece` until the announced length is reached. Returns the number of bytes appended.
     pub(crate) fn append(&mut self, piece: &[u8]) -> usize {
-        let taken = piece.len().min(self.missing());
+        let taken = piece.len().min(self.missing_bytes());
         let Some(piece) = piece.get(..taken).filter(|piece| !piece.is_empty()) else { return 0 };
         self.grow(taken);
         self.bytes.extend_from_slice(piece);
-        self.count(taken);
+        self.record_copy(taken);
         taken
     }
 
     /// Reserves capacity for the next read, and returns a writer that accepts at most `max_len` bytes.
-    pub(crate) fn spare(&mut self, max_len: usize) -> Limit<&mut Vec<u8>> {
+    pub(crate) fn reserve_spare(&mut self, max_len: usize) -> Limit<&mut Vec<u8>> {
         if self.bytes.is_empty() {
             // The peer has only announced the length so far, so allocate no more than this.
-            let first = self.missing().min(max_len).min(FIRST_BYTES);
+            let first = self.missing_bytes().min(max_len).min(MAX_INITIAL_BYTES);
             self.bytes.reserve_exact(first);
             return (&mut self.bytes).limit(first);
         }
-        let more = self.missing().min(max_len);
+        let more = self.missing_bytes().min(max_len);
         self.grow(more);
         (&mut self.bytes).limit(more)
     }
@@ -89,13 +89,13 @@ impl GatherBuffer {
         if needed <= self.bytes.capacity() {
             return;
         }
-        let first = if self.total <= WHOLE_BYTES { self.total } else { CHUNK_BYTES };
-        let next = first.max(len.saturating_mul(GROWTH)).max(needed).min(self.total);
+        let first = if self.total <= MAX_SINGLE_GROW_BYTES { self.total } else { CHUNK_BYTES };
+        let next = first.max(len.saturating_mul(GROWTH_FACTOR)).max(needed).min(self.total);
         self.bytes.reserve_exact(next - len);
-        self.count(len);
+        self.record_copy(len);
     }
 
-    fn count(&mut self, len: usize) {
+    fn record_copy(&mut self, len: usize) {
         count_copied(len, Reason::Gather);
         self.copied += len as u64;
     }
@@ -112,7 +112,7 @@ mod tests {
         let mut arrived = 0;
         while arrived < 1 << 20 {
             arrived += gather.append(&[7; 1000]);
-            let allowed = (GROWTH * arrived).max(CHUNK_BYTES);
+            let allowed = (GROWTH_FACTOR * arrived).max(CHUNK_BYTES);
             assert!(gather.bytes.capacity() <= allowed, "{arrived}");
         }
     }
@@ -120,17 +120,17 @@ mod tests {
     #[test]
     fn little_is_allocated_to_read_the_first_bytes_to() {
         let mut gather = GatherBuffer::new(100_000);
-        assert_eq!(gather.spare(CHUNK_BYTES).remaining_mut(), FIRST_BYTES);
-        assert_eq!(gather.bytes.capacity(), FIRST_BYTES);
-        gather.spare(CHUNK_BYTES).put_slice(b"first");
-        assert_eq!(gather.spare(CHUNK_BYTES).remaining_mut(), CHUNK_BYTES);
+        assert_eq!(gather.reserve_spare(CHUNK_BYTES).remaining_mut(), MAX_INITIAL_BYTES);
+        assert_eq!(gather.bytes.capacity(), MAX_INITIAL_BYTES);
+        gather.reserve_spare(CHUNK_BYTES).put_slice(b"first");
+        assert_eq!(gather.reserve_spare(CHUNK_BYTES).remaining_mut(), CHUNK_BYTES);
         assert_eq!(gather.bytes.capacity(), 100_000);
     }
 
     #[test]
     fn a_complete_payload_has_no_spare_capacity_and_does_not_move() {
         let mut gather = GatherBuffer::new(200_000);
-        while gather.missing() > 0 {
+        while gather.missing_bytes() > 0 {
             gather.append(&[7; 1424]);
         }
         assert_eq!(gather.append(b"more"), 0);

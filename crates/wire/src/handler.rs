@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-use crate::compress::refused;
+use crate::compress::codec_error;
 use crate::error::WireError;
 use crate::frame::{Frame, encode_frame_borrowed};
 use crate::header::{MessageHeader, RequestId, TraceContext};
@@ -132,22 +132,22 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         }
         let Frame { header, payload } = message;
         if let Some(compressed) = header.compressed {
-            return Err(refused(compressed.codec, "was not opened before it was handled"));
+            return Err(codec_error(compressed.codec, "was not opened before it was handled"));
         }
         match header.msg_type {
-            MessageType::RaftMessage => Ok(self.raft(from, Frame { header, payload })),
-            MessageType::Request => self.request(from, &header, payload, out),
+            MessageType::RaftMessage => Ok(self.handle_raft(from, Frame { header, payload })),
+            MessageType::Request => self.handle_request(from, &header, payload, out),
             MessageType::Response => {
-                let id = header.request_id.ok_or_else(|| without_id("a response"))?;
+                let id = header.request_id.ok_or_else(|| missing_id_error("a response"))?;
                 let answer = RpcResponseView::decode(payload)?;
-                Ok(self.answered(id, Ok(answer)))
+                Ok(self.complete_call(id, Ok(answer)))
             }
-            MessageType::Heartbeat => heartbeat(&header, &payload, out),
+            MessageType::Heartbeat => handle_heartbeat(&header, &payload, out),
             MessageType::Error => {
                 let notice = Notice::decode(&payload)?;
                 let Some(id) = header.request_id else { return Ok(Some(Event::PeerError(notice))) };
                 let Notice { code, text } = notice;
-                Ok(self.answered(id, Err(WireError::Peer { code, text })))
+                Ok(self.complete_call(id, Err(WireError::Peer { code, text })))
             }
             MessageType::Hello => Hello::decode(&payload).map(|hello| Some(Event::Hello(hello))),
             MessageType::Close => {
@@ -160,7 +160,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         }
     }
 
-    fn raft(&self, from: u64, message: Frame) -> Option<Event> {
+    fn handle_raft(&self, from: u64, message: Frame) -> Option<Event> {
         match self.sink.offer(from, message) {
             Ok(None) => None,
             Ok(Some(message)) => Some(Event::Busy(message)),
@@ -175,7 +175,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         }
     }
 
-    fn request(
+    fn handle_request(
         &self,
         from: u64,
         header: &MessageHeader,
@@ -212,13 +212,17 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         Some(Ticket { id, deadline_ms: header.deadline_ms, trace: header.trace, places })
     }
 
-    fn answered(&self, id: RequestId, answer: Result<RpcResponseView, WireError>) -> Option<Event> {
+    fn complete_call(
+        &self,
+        id: RequestId,
+        answer: Result<RpcResponseView, WireError>,
+    ) -> Option<Event> {
         (!self.pending.complete(id, answer)).then_some(Event::Unmatched(id))
     }
 }
 
 /// Handles a heartbeat, and writes an echo if the heartbeat requests one.
-pub(crate) fn heartbeat(
+pub(crate) fn handle_heartbeat(
     header: &MessageHeader,
     payload: &[u8],
     out: &mut Segments,
@@ -243,6 +247,6 @@ pub(crate) fn refuse_without_id(out: &mut Segments) -> Result<(), WireError> {
     encode_error(out, None, ERROR_NO_ID, "a request without an id cannot be answered")
 }
 
-fn without_id(what: &'static str) -> WireError {
+fn missing_id_error(what: &'static str) -> WireError {
     WireError::Invalid { what, reason: "it has no id".to_owned() }
 }

@@ -25,7 +25,7 @@ const FLAG_ID: u8 = 1;
 const FLAG_COMPRESSED: u8 = 2;
 const FLAG_CHUNKED: u8 = 4;
 const FLAG_SUM: u8 = 8;
-const FLAGS: u8 = FLAG_ID | FLAG_COMPRESSED | FLAG_CHUNKED | FLAG_SUM;
+const KNOWN_FLAGS: u8 = FLAG_ID | FLAG_COMPRESSED | FLAG_CHUNKED | FLAG_SUM;
 
 const TAG_COMPRESSED: u8 = 1;
 const TAG_TRACE: u8 = 2;
@@ -111,9 +111,9 @@ impl MessageHeader {
         let deadline = self.deadline_ms;
         if let (None, None, None, None) = (trace, deadline, self.compressed, self.stream) {
             let Some(id) = &self.request_id else {
-                return out.put_slice(&self.fixed(MIN_HEADER_SIZE, 0));
+                return out.put_slice(&self.encode_fixed(MIN_HEADER_SIZE, 0));
             };
-            out.put_slice(&self.fixed(MIN_HEADER_SIZE + id.len(), FLAG_ID));
+            out.put_slice(&self.encode_fixed(MIN_HEADER_SIZE + id.len(), FLAG_ID));
             return out.put_slice(id);
         }
         let mut bytes = [0; MAX_HEADER_SIZE];
@@ -122,7 +122,7 @@ impl MessageHeader {
     }
 
     /// Encodes the first 16 bytes of the header, leaving the header checksum as 0. `len` is the length of the whole header.
-    fn fixed(&self, len: usize, flags: u8) -> [u8; MIN_HEADER_SIZE] {
+    fn encode_fixed(&self, len: usize, flags: u8) -> [u8; MIN_HEADER_SIZE] {
         let (flags, sum) = self.payload_crc.map_or((flags, 0), |sum| (flags | FLAG_SUM, sum));
         let mut fixed = [0; MIN_HEADER_SIZE];
         fixed[..4].copy_from_slice(&[MAGIC, narrow(len), self.msg_type as u8, flags]);
@@ -140,27 +140,27 @@ impl MessageHeader {
         }
         if let Some(Compressed { codec, uncompressed_len }) = self.compressed {
             flags |= FLAG_COMPRESSED;
-            writer.field(TAG_COMPRESSED, &[&[codec as u8], &uncompressed_len.to_le_bytes()]);
+            writer.put_field(TAG_COMPRESSED, &[&[codec as u8], &uncompressed_len.to_le_bytes()]);
         }
         if let Some(StreamPart { id, seq, role }) = self.stream {
             flags |= FLAG_CHUNKED;
-            writer.field(TAG_STREAM, &[&id.to_le_bytes(), &seq.to_le_bytes()]);
+            writer.put_field(TAG_STREAM, &[&id.to_le_bytes(), &seq.to_le_bytes()]);
             match role {
                 StreamRole::Begin { msg_type, total } => {
-                    writer.field(TAG_BEGIN, &[&[msg_type as u8], &total.to_le_bytes()]);
+                    writer.put_field(TAG_BEGIN, &[&[msg_type as u8], &total.to_le_bytes()]);
                 }
                 StreamRole::Chunk => {}
-                StreamRole::End { aborted } => writer.field(TAG_END, &[&[u8::from(aborted)]]),
+                StreamRole::End { aborted } => writer.put_field(TAG_END, &[&[u8::from(aborted)]]),
             }
         }
         if let Some(trace) = &self.trace {
-            writer.field(TAG_TRACE, &[&trace.trace_id, &trace.span_id, &[trace.flags]]);
+            writer.put_field(TAG_TRACE, &[&trace.trace_id, &trace.span_id, &[trace.flags]]);
         }
         if let Some(ms) = self.deadline_ms {
-            writer.field(TAG_DEADLINE, &[&ms.to_le_bytes()]);
+            writer.put_field(TAG_DEADLINE, &[&ms.to_le_bytes()]);
         }
         let len = writer.at;
-        into[..MIN_HEADER_SIZE].copy_from_slice(&self.fixed(len, flags));
+        into[..MIN_HEADER_SIZE].copy_from_slice(&self.encode_fixed(len, flags));
         len
     }
 
@@ -194,14 +194,14 @@ impl MessageHeader {
             u32::from_le_bytes([fixed[at], fixed[at + 1], fixed[at + 2], fixed[at + 3]])
         };
         let expected = u32_at(8);
-        let found = header_sum(bytes);
+        let found = header_checksum(bytes);
         if expected != found {
             return Err(WireError::HeaderChecksum { expected, found });
         }
         let msg_type = MessageType::try_from(fixed[2])?;
         let flags = fixed[3];
-        if flags & !FLAGS != 0 {
-            return Err(WireError::UnknownFlags { bits: flags & !FLAGS });
+        if flags & !KNOWN_FLAGS != 0 {
+            return Err(WireError::UnknownFlags { bits: flags & !KNOWN_FLAGS });
         }
         let mut header = Self { payload_len: u32_at(4), ..Self::new(msg_type) };
         header.payload_crc = (flags & FLAG_SUM != 0).then(|| u32_at(12));
@@ -212,11 +212,11 @@ impl MessageHeader {
             header.request_id = Some(*id);
             fields = rest;
         }
-        header.fields(fields, flags)?;
+        header.parse_fields(fields, flags)?;
         Ok(header)
     }
 
-    fn fields(&mut self, mut fields: &[u8], flags: u8) -> Result<(), WireError> {
+    fn parse_fields(&mut self, mut fields: &[u8], flags: u8) -> Result<(), WireError> {
         let whole = flags & (FLAG_COMPRESSED | FLAG_CHUNKED) == 0 && !self.msg_type.is_part();
         if whole && fields.is_empty() {
             return Ok(());
@@ -226,13 +226,13 @@ impl MessageHeader {
             let (value, rest) = rest
                 .split_at_checked(usize::from(*len))
                 .ok_or(WireError::Tlv { tag: *tag, reason: "ends beyond the header" })?;
-            self.field(&mut parts, *tag, value)?;
+            self.parse_field(&mut parts, *tag, value)?;
             fields = rest;
         }
         if let [tag] = fields {
             return Err(WireError::Tlv { tag: *tag, reason: "has no length" });
         }
-        self.stream = parts.stream(self.msg_type)?;
+        self.stream = parts.into_stream_part(self.msg_type)?;
         if self.compressed.is_some() != (flags & FLAG_COMPRESSED != 0) {
             return Err(WireError::Tlv { tag: TAG_COMPRESSED, reason: "contradicts the flags" });
         }
@@ -242,10 +242,10 @@ impl MessageHeader {
         Ok(())
     }
 
-    fn field(&mut self, parts: &mut Parts, tag: u8, value: &[u8]) -> Result<(), WireError> {
+    fn parse_field(&mut self, parts: &mut Parts, tag: u8, value: &[u8]) -> Result<(), WireError> {
         match tag {
             TAG_COMPRESSED => {
-                let [codec, len @ ..] = exactly::<5>(tag, value)?;
+                let [codec, len @ ..] = to_exact_array::<5>(tag, value)?;
                 let codec = match codec {
                     1 => Compression::Zstd,
                     2 => Compression::Lz4,
@@ -254,25 +254,27 @@ impl MessageHeader {
                     }
                 };
                 let compressed = Compressed { codec, uncompressed_len: u32::from_le_bytes(len) };
-                once(tag, &mut self.compressed, compressed)
+                set_once(tag, &mut self.compressed, compressed)
             }
             TAG_TRACE => {
-                let [bytes @ .., flags] = exactly::<25>(tag, value)?;
+                let [bytes @ .., flags] = to_exact_array::<25>(tag, value)?;
                 let mut trace = TraceContext { trace_id: [0; 16], span_id: [0; 8], flags };
                 trace.trace_id.copy_from_slice(&bytes[..16]);
                 trace.span_id.copy_from_slice(&bytes[16..]);
-                once(tag, &mut self.trace, trace)
+                set_once(tag, &mut self.trace, trace)
             }
             TAG_STREAM => {
-                let [a, b, c, d, seq @ ..] = exactly::<8>(tag, value)?;
+                let [a, b, c, d, seq @ ..] = to_exact_array::<8>(tag, value)?;
                 let place = (u32::from_le_bytes([a, b, c, d]), u32::from_le_bytes(seq));
-                once(tag, &mut parts.place, place)
+                set_once(tag, &mut parts.place, place)
             }
-            TAG_DEADLINE => {
-                once(tag, &mut self.deadline_ms, u32::from_le_bytes(exactly(tag, value)?))
-            }
+            TAG_DEADLINE => set_once(
+                tag,
+                &mut self.deadline_ms,
+                u32::from_le_bytes(to_exact_array(tag, value)?),
+            ),
             TAG_BEGIN => {
-                let [kind, total @ ..] = exactly::<5>(tag, value)?;
+                let [kind, total @ ..] = to_exact_array::<5>(tag, value)?;
                 let msg_type = MessageType::try_from(kind)?;
                 if msg_type.is_part() {
                     return Err(WireError::Tlv {
@@ -281,11 +283,11 @@ impl MessageHeader {
                     });
                 }
                 let begin = StreamRole::Begin { msg_type, total: u32::from_le_bytes(total) };
-                once(tag, &mut parts.role, begin)
+                set_once(tag, &mut parts.role, begin)
             }
-            TAG_END => match exactly(tag, value)? {
+            TAG_END => match to_exact_array(tag, value)? {
                 [status @ 0..=1] => {
-                    once(tag, &mut parts.role, StreamRole::End { aborted: status == 1 })
+                    set_once(tag, &mut parts.role, StreamRole::End { aborted: status == 1 })
                 }
                 _ => Err(WireError::Tlv { tag, reason: "has an unknown status" }),
             },
@@ -295,11 +297,11 @@ impl MessageHeader {
     }
 }
 
-fn exactly<const N: usize>(tag: u8, value: &[u8]) -> Result<[u8; N], WireError> {
+fn to_exact_array<const N: usize>(tag: u8, value: &[u8]) -> Result<[u8; N], WireError> {
     value.try_into().map_err(|_| WireError::Tlv { tag, reason: "has another length" })
 }
 
-fn once<T>(tag: u8, place: &mut Option<T>, value: T) -> Result<(), WireError> {
+fn set_once<T>(tag: u8, place: &mut Option<T>, value: T) -> Result<(), WireError> {
     match place.replace(value) {
         None => Ok(()),
         Some(_) => Err(WireError::Tlv { tag, reason: "comes twice" }),
@@ -307,7 +309,7 @@ fn once<T>(tag: u8, place: &mut Option<T>, value: T) -> Result<(), WireError> {
 }
 
 /// Patches the payload length and payload checksum into an encoded header, then updates the header checksum.
-pub(crate) fn fill(header: &mut [u8], payload_len: u32, payload_crc: u32) {
+pub(crate) fn patch_payload_fields(header: &mut [u8], payload_len: u32, payload_crc: u32) {
     if let Some(fixed) = header.first_chunk_mut::<MIN_HEADER_SIZE>() {
         fixed[4..8].copy_from_slice(&payload_len.to_le_bytes());
         fixed[12..].copy_from_slice(&payload_crc.to_le_bytes());
@@ -317,7 +319,7 @@ pub(crate) fn fill(header: &mut [u8], payload_len: u32, payload_crc: u32) {
 
 /// Computes the checksum of an encoded header, and stores it in the header.
 pub(crate) fn seal(header: &mut [u8]) {
-    let sum = header_sum(header);
+    let sum = header_checksum(header);
     if let Some(place) = header.get_mut(8..12) {
         place.copy_from_slice(&sum.to_le_bytes());
     }
@@ -325,7 +327,7 @@ pub(crate) fn seal(header: &mut [u8]) {
 
 /// CRC-32C of a header of at least 16 bytes, with 0 in place of its own checksum.
 #[inline]
-fn header_sum(header: &[u8]) -> u32 {
+fn header_checksum(header: &[u8]) -> u32 {
     if let [a, b, c, d, e, f, g, h, _, _, _, _, i, j, k, l] = *header {
         return crc32c_of_fixed([a, b, c, d, e, f, g, h], [i, j, k, l]);
     }
@@ -343,7 +345,7 @@ struct Parts {
 }
 
 impl Parts {
-    fn stream(self, msg_type: MessageType) -> Result<Option<StreamPart>, WireError> {
+    fn into_stream_part(self, msg_type: MessageType) -> Result<Option<StreamPart>, WireError> {
         let role = match (msg_type, self.role) {
             (MessageType::StreamBegin, Some(role @ StreamRole::Begin { .. }))
             | (MessageType::StreamEnd, Some(role @ StreamRole::End { .. })) => Some(role),
@@ -378,7 +380,7 @@ impl Writer<'_> {
         }
     }
 
-    fn field(&mut self, tag: u8, value: &[&[u8]]) {
+    fn put_field(&mut self, tag: u8, value: &[&[u8]]) {
         let len: usize = value.iter().map(|part| part.len()).sum();
         self.put(&[tag, narrow(len)]);
         for part in value {

@@ -13,7 +13,7 @@ use crate::frame::encode_frame_borrowed;
 use crate::header::{MessageHeader, RequestId};
 use crate::kind::MessageType;
 use crate::limits::{DEFAULT_MAX_MESSAGE, LARGE_MESSAGE_THRESHOLD, MAX_MAX_MESSAGE};
-use crate::rpc::shortened;
+use crate::rpc::truncate_text;
 use crate::segments::Segments;
 
 /// Encoded length of a [`Hello`] in this minor protocol version, in bytes.
@@ -21,7 +21,7 @@ pub const HELLO_BYTES: usize = 64;
 /// The minor protocol version that this build implements.
 pub const MINOR: u16 = 0;
 /// Maximum length of the text in a Close or Error frame, in bytes. Longer text is truncated.
-const MAX_TEXT: usize = 1024;
+const MAX_TEXT_BYTES: usize = 1024;
 
 /// The first message on every connection, in both directions. It identifies the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,13 +92,13 @@ impl Hello {
             found: payload.len(),
         })?;
         let hello = Self {
-            minor: u16::from_le_bytes(array(bytes, 0)),
-            max_message: u32::from_le_bytes(array(bytes, 4)),
-            features: u64::from_le_bytes(array(bytes, 8)),
-            cluster: array(bytes, 16),
-            storage: array(bytes, 32),
-            raft_id: u64::from_le_bytes(array(bytes, 48)),
-            boot: u64::from_le_bytes(array(bytes, 56)),
+            minor: u16::from_le_bytes(array_at(bytes, 0)),
+            max_message: u32::from_le_bytes(array_at(bytes, 4)),
+            features: u64::from_le_bytes(array_at(bytes, 8)),
+            cluster: array_at(bytes, 16),
+            storage: array_at(bytes, 32),
+            raft_id: u64::from_le_bytes(array_at(bytes, 48)),
+            boot: u64::from_le_bytes(array_at(bytes, 56)),
         };
         if (hello.max_message as usize) < LARGE_MESSAGE_THRESHOLD {
             let reason = format!("messages of {} bytes at most are too short", hello.max_message);
@@ -117,7 +117,7 @@ impl Hello {
     }
 }
 
-fn array<const N: usize>(bytes: &[u8; HELLO_BYTES], at: usize) -> [u8; N] {
+fn array_at<const N: usize>(bytes: &[u8; HELLO_BYTES], at: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&bytes[at..at + N]);
     field
@@ -151,7 +151,7 @@ impl Notice {
             let found = payload.len();
             return Err(WireError::Truncated { what: "a notice", needed: 2, found });
         };
-        let text = &text[..text.len().min(MAX_TEXT)];
+        let text = &text[..text.len().min(MAX_TEXT_BYTES)];
         let text = String::from_utf8_lossy(text).into_owned();
         Ok(Self { code: u16::from_le_bytes([*low, *high]), text })
     }
@@ -180,8 +180,8 @@ pub fn encode_error(
 }
 
 fn put(out: &mut Segments, header: MessageHeader, code: u16, text: &str) -> Result<(), WireError> {
-    let text = shortened(text, MAX_TEXT).as_bytes();
-    let mut payload = [0; MAX_TEXT + 2];
+    let text = truncate_text(text, MAX_TEXT_BYTES).as_bytes();
+    let mut payload = [0; MAX_TEXT_BYTES + 2];
     payload[..2].copy_from_slice(&code.to_le_bytes());
     payload[2..2 + text.len()].copy_from_slice(text);
     encode_frame_borrowed(out, &header, &payload[..2 + text.len()])

@@ -45,21 +45,21 @@ impl MessageParser {
     /// Returns the payload buffer into which the next bytes can be read directly, and the number of bytes to read. Returns `None` if the
     /// destination is unknown, or too few bytes are missing to justify a separate read. Call [`MessageParser::next_message`] after the
     /// read.
-    pub(crate) fn place(&mut self) -> Option<(&mut GatherBuffer, usize)> {
-        self.frames.place(&mut self.assembler)
+    pub(crate) fn direct_read_buffer(&mut self) -> Option<(&mut GatherBuffer, usize)> {
+        self.frames.direct_read_buffer(&mut self.assembler)
     }
 
     /// Returns the time left until the first incomplete message times out, or `None` if no message is incomplete. `allowed` maps a
     /// message's length to its total timeout.
-    pub(crate) fn patience(&self, allowed: impl Fn(usize) -> Duration) -> Option<Duration> {
-        let frame = self.frames.patience(&allowed);
-        frame.into_iter().chain(self.assembler.patience(&allowed)).min()
+    pub(crate) fn time_left(&self, allowed: impl Fn(usize) -> Duration) -> Option<Duration> {
+        let frame = self.frames.time_left(&allowed);
+        frame.into_iter().chain(self.assembler.time_left(&allowed)).min()
     }
 
     /// Charges `time` spent waiting for input against the timeouts of the current frame and all incomplete messages.
-    pub(crate) fn waited(&mut self, time: Duration) {
-        self.frames.waited(time);
-        self.assembler.waited(time);
+    pub(crate) fn charge_wait(&mut self, time: Duration) {
+        self.frames.charge_wait(time);
+        self.assembler.charge_wait(time);
     }
 
     /// Whether the last message's payload is a slice of an input buffer, and so keeps that whole buffer in memory.
@@ -69,12 +69,12 @@ impl MessageParser {
 
     /// Whether the next frame is likely to be a chunk, because a chunked message is incomplete or the last message was chunked.
     pub(crate) fn is_streaming(&self) -> bool {
-        self.frames.was_streamed() || self.assembler.open() > 0
+        self.frames.was_streamed() || self.assembler.incomplete_count() > 0
     }
 
     /// Whether the parser is between messages, with no unparsed bytes and no partially received message.
     pub fn is_idle(&self) -> bool {
-        self.frames.is_idle() && self.assembler.open() == 0
+        self.frames.is_idle() && self.assembler.incomplete_count() == 0
     }
 
     /// Number of bytes copied to reassemble payloads that arrived in pieces.

@@ -12,10 +12,10 @@ use crate::header::{MessageHeader, StreamRole};
 use crate::limits::{Limits, MAX_HEADER_SIZE};
 
 /// If at least this many bytes of a payload are missing, they are read directly into the payload's buffer, which saves a copy.
-const DIRECT_BYTES: usize = 8 << 10;
+const MIN_DIRECT_READ_BYTES: usize = 8 << 10;
 /// When a chunk is read directly into its message's buffer, up to this many extra bytes are read, to get the next frame header in the same
 /// call. The parser then moves the extra bytes back to its input.
-const BEHIND_CHUNK: usize = 32;
+const CHUNK_READ_AHEAD_BYTES: usize = 32;
 
 /// Statistics of a parser.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -151,8 +151,8 @@ impl FrameParser {
     }
 
     /// Returns the payload buffer into which the next bytes can be read directly, and the maximum number of bytes to read. Returns `None`
-    /// if unparsed input remains, or fewer than [`DIRECT_BYTES`] payload bytes are expected.
-    pub(crate) fn place<'a>(
+    /// if unparsed input remains, or fewer than [`MIN_DIRECT_READ_BYTES`] payload bytes are expected.
+    pub(crate) fn direct_read_buffer<'a>(
         &'a mut self,
         assembler: &'a mut ChunkAssembler,
     ) -> Option<(&'a mut GatherBuffer, usize)> {
@@ -161,13 +161,14 @@ impl FrameParser {
         }
         match &mut self.state {
             State::Payload { gather, .. } => {
-                let missing = gather.missing();
-                (missing >= DIRECT_BYTES).then_some((gather, missing))
+                let missing = gather.missing_bytes();
+                (missing >= MIN_DIRECT_READ_BYTES).then_some((gather, missing))
             }
             State::Chunk { header, end, .. } => {
-                let gather = assembler.gather(header.stream?.id).ok()?;
-                let missing = end.checked_sub(gather.len()).filter(|len| *len >= DIRECT_BYTES)?;
-                let behind = (gather.missing() - missing).min(BEHIND_CHUNK);
+                let gather = assembler.buffer_mut(header.stream?.id).ok()?;
+                let missing =
+                    end.checked_sub(gather.len()).filter(|len| *len >= MIN_DIRECT_READ_BYTES)?;
+                let behind = (gather.missing_bytes() - missing).min(CHUNK_READ_AHEAD_BYTES);
                 Some((gather, missing + behind))
             }
             _ => None,
@@ -175,7 +176,7 @@ impl FrameParser {
     }
 
     /// Returns the time left until the current frame times out. `allowed` maps a frame's length to its total timeout.
-    pub(crate) fn patience(&self, allowed: &impl Fn(usize) -> Duration) -> Option<Duration> {
+    pub(crate) fn time_left(&self, allowed: &impl Fn(usize) -> Duration) -> Option<Duration> {
         let len = match &self.state {
             State::Payload { header, .. } | State::Chunk { header, .. } => header.payload_len,
             State::Header if self.have > 0 => 0,
@@ -184,7 +185,7 @@ impl FrameParser {
         Some(allowed(len as usize).saturating_sub(self.waited))
     }
 
-    pub(crate) fn waited(&mut self, time: Duration) {
+    pub(crate) fn charge_wait(&mut self, time: Duration) {
         self.waited = self.waited.saturating_add(time);
     }
 
@@ -220,15 +221,18 @@ impl FrameParser {
             match &mut self.state {
                 State::Failed(first) => return Err(WireError::Failed { first: first.clone() }),
                 State::Header => {
-                    let Some(header) = self.header()? else { return Ok(None) };
+                    let Some(header) = self.parse_header()? else { return Ok(None) };
                     check_len(&header, &self.limits)?;
                     match (assembler.as_deref_mut(), header.stream) {
                         (Some(assembler), Some(part)) => {
                             if part.role == StreamRole::Chunk {
-                                let from = assembler.chunk(part, header.payload_len as usize)?;
+                                let from =
+                                    assembler.check_chunk(part, header.payload_len as usize)?;
                                 let end = from + header.payload_len as usize;
                                 self.state = State::Chunk { header, from, end };
-                            } else if let Some(message) = assembler.turn(&header, part)? {
+                            } else if let Some(message) =
+                                assembler.handle_begin_or_end(&header, part)?
+                            {
                                 self.stats.streamed += 1;
                                 self.stats.frames += 1;
                                 self.waited = Duration::ZERO;
@@ -254,16 +258,16 @@ impl FrameParser {
                     }
                 }
                 State::Payload { header, gather } => {
-                    while gather.missing() > 0 && !self.current.is_empty() {
+                    while gather.missing_bytes() > 0 && !self.current.is_empty() {
                         let taken = gather.append(&self.current);
                         self.current.advance(taken);
                         self.queued -= taken;
                         refill(&mut self.current, &mut self.queue);
                     }
-                    if gather.missing() > 0 {
+                    if gather.missing_bytes() > 0 {
                         return Ok(None);
                     }
-                    verify(header, gather.since(0))?;
+                    verify(header, gather.bytes_from(0))?;
                     self.stats.gathered += 1;
                     self.stats.gathered_bytes += gather.copied();
                     self.was_sliced = false;
@@ -276,7 +280,7 @@ impl FrameParser {
                 State::Chunk { header, from, end } => {
                     let Some(assembler) = assembler.as_deref_mut() else { return Ok(None) };
                     let Some(part) = header.stream else { return Ok(None) };
-                    let gather = assembler.gather(part.id)?;
+                    let gather = assembler.buffer_mut(part.id)?;
                     if let Some(behind) = gather.split_off(*end) {
                         // The queue is empty while bytes are read directly into place.
                         self.queued += behind.len();
@@ -306,7 +310,7 @@ impl FrameParser {
 
     /// Parses the next header. Returns `None` if it has not fully arrived.
     #[inline]
-    fn header(&mut self) -> Result<Option<MessageHeader>, WireError> {
+    fn parse_header(&mut self) -> Result<Option<MessageHeader>, WireError> {
         if self.have == 0 {
             // A header is nearly always within one buffer.
             let whole = MessageHeader::peek_len(&self.current)?;

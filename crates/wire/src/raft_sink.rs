@@ -10,7 +10,7 @@ use crate::frame::Frame;
 use crate::raft::{deserialize_raft_message_fast, memory_of};
 use crate::ring::Ring;
 
-const FULL: WireError = WireError::Full { what: "the queue of Raft messages" };
+const QUEUE_FULL: WireError = WireError::Full { what: "the queue of Raft messages" };
 
 /// A destination of Raft messages.
 pub trait RaftSink: Send + Sync {
@@ -47,7 +47,7 @@ impl RaftSink for Ring<(u64, Message)> {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
         let bytes = memory_of(&message.payload);
         let message = deserialize_raft_message_fast(message.payload)?;
-        self.try_push((from, message), bytes).map_err(|_| FULL)
+        self.try_push((from, message), bytes).map_err(|_| QUEUE_FULL)
     }
 }
 
@@ -55,7 +55,7 @@ impl RaftSink for Ring<(u64, Message)> {
 impl RaftSink for Sender<(u64, Message)> {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
         let permit = self.try_reserve().map_err(|error| match error {
-            TrySendError::Full(()) => FULL,
+            TrySendError::Full(()) => QUEUE_FULL,
             TrySendError::Closed(()) => WireError::NoReceiver,
         })?;
         permit.send((from, deserialize_raft_message_fast(message.payload)?));

@@ -21,7 +21,7 @@ const SUCCESS: u8 = 1;
 const HAS_PAYLOAD: u8 = 2;
 const HAS_ERROR: u8 = 4;
 /// Maximum length of an error message in bytes. Longer messages are truncated.
-const MAX_ERROR: usize = 1024;
+const MAX_ERROR_BYTES: usize = 1024;
 
 /// Generates unique request ids, each made of the generator's eight-byte prefix and an eight-byte counter.
 #[derive(Debug)]
@@ -78,19 +78,19 @@ impl RpcRequestView {
         let method_end = service_end + usize::from(method);
         let names = raw.get(2..method_end).ok_or_else(|| cut(method_end))?;
         let (service, method) = names.split_at(service_end - 2);
-        text("a service's name", service)?;
-        text("a method's name", method)?;
+        check_utf8("a service's name", service)?;
+        check_utf8("a method's name", method)?;
         Ok(Self { raw, service_end, method_end })
     }
 
     /// The name of the service.
     pub fn service(&self) -> &str {
-        checked(&self.raw[2..self.service_end])
+        validated_str(&self.raw[2..self.service_end])
     }
 
     /// The name of the method.
     pub fn method(&self) -> &str {
-        checked(&self.raw[self.service_end..self.method_end])
+        validated_str(&self.raw[self.service_end..self.method_end])
     }
 
     /// The arguments, a slice of the frame.
@@ -116,7 +116,7 @@ impl RpcResponseView {
         let cut = |needed| WireError::Truncated { what: "a response", needed, found: raw.len() };
         let [flags, _, low, high, ..] = raw[..] else { return Err(cut(4)) };
         let error_end = 4 + usize::from(u16::from_le_bytes([low, high]));
-        text("an error's text", raw.get(4..error_end).ok_or_else(|| cut(error_end))?)?;
+        check_utf8("an error's text", raw.get(4..error_end).ok_or_else(|| cut(error_end))?)?;
         let contradicts = (flags & HAS_PAYLOAD == 0 && raw.len() > error_end)
             || (flags & HAS_ERROR == 0 && error_end > 4);
         if contradicts {
@@ -138,7 +138,7 @@ impl RpcResponseView {
 
     /// The error message.
     pub fn error(&self) -> Option<&str> {
-        (self.flags & HAS_ERROR != 0).then(|| checked(&self.raw[4..self.error_end]))
+        (self.flags & HAS_ERROR != 0).then(|| validated_str(&self.raw[4..self.error_end]))
     }
 }
 
@@ -230,23 +230,23 @@ pub(crate) fn put_answer(out: &mut Segments, success: bool, payload: bool, error
     let flag = |set, flag| if set { flag } else { 0 };
     let flags =
         flag(success, SUCCESS) | flag(payload, HAS_PAYLOAD) | flag(error.is_some(), HAS_ERROR);
-    let error = shortened(error.unwrap_or_default(), MAX_ERROR);
+    let error = truncate_text(error.unwrap_or_default(), MAX_ERROR_BYTES);
     let len = u16::try_from(error.len()).unwrap_or_default().to_le_bytes();
     out.put_slice(&[flags, 0, len[0], len[1]]);
     out.put_slice(error.as_bytes());
 }
 
 /// Truncates a text to `max_len` bytes, at a character boundary.
-pub(crate) fn shortened(text: &str, max_len: usize) -> &str {
+pub(crate) fn truncate_text(text: &str, max_len: usize) -> &str {
     text.get(..text.floor_char_boundary(max_len)).unwrap_or_default()
 }
 
-fn text(what: &'static str, bytes: &[u8]) -> Result<(), WireError> {
+fn check_utf8(what: &'static str, bytes: &[u8]) -> Result<(), WireError> {
     let checked = std::str::from_utf8(bytes).map(|_| ());
     checked.map_err(|error| WireError::Invalid { what, reason: error.to_string() })
 }
 
 /// Views bytes as text. They were validated as UTF-8 when the frame was read.
-fn checked(bytes: &[u8]) -> &str {
+fn validated_str(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap_or_default()
 }

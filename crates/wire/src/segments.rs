@@ -14,9 +14,9 @@ pub const CUT: usize = 512;
 /// smaller than a packet anyway.
 pub const QUIC_CUT: usize = 1453;
 /// Initial size of the buffer into which [`Segments`] copies headers and small payloads.
-const HEAD_BYTES: usize = 4 << 10;
+const INITIAL_HEAD_BYTES: usize = 4 << 10;
 /// Maximum capacity that [`Segments::clear`] retains in the buffer for headers and small payloads. A larger buffer is freed.
-const HEAD_BYTES_KEPT: usize = 512 << 10;
+const MAX_RETAINED_HEAD_BYTES: usize = 512 << 10;
 
 /// A position in [`Segments`], to measure or remove the bytes after it. Invalid after [`Segments::finish`] and [`Segments::clear`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,7 +127,7 @@ impl Segments {
     #[inline]
     pub fn put_slice(&mut self, bytes: &[u8]) {
         if self.head.is_empty() {
-            self.first_room();
+            self.reserve_head_buffer();
         }
         self.head.extend_from_slice(bytes);
         self.len += bytes.len();
@@ -264,7 +264,7 @@ impl Segments {
 
     /// Returns the contents as one contiguous slice. Returns `None` if any payload is held by reference, or the contents have been through
     /// [`Segments::finish`].
-    pub(crate) fn only_part(&self) -> Option<&[u8]> {
+    pub(crate) fn as_contiguous(&self) -> Option<&[u8]> {
         (self.finished.is_empty() && self.large.is_empty()).then_some(&self.head)
     }
 
@@ -280,15 +280,16 @@ impl Segments {
         self.large.clear();
         self.head.clear();
         // Bytes that the caller advanced over count, too, because the buffer is as long as all small parts together.
-        if self.len > HEAD_BYTES_KEPT && self.head.try_reclaim(HEAD_BYTES_KEPT + 1) {
+        if self.len > MAX_RETAINED_HEAD_BYTES && self.head.try_reclaim(MAX_RETAINED_HEAD_BYTES + 1)
+        {
             self.head = BytesMut::new();
         }
         self.len = 0;
     }
 
     /// Reserves the buffer for headers and small payloads, reusing the previous write's memory if possible.
-    fn first_room(&mut self) {
-        self.head.reserve(HEAD_BYTES);
+    fn reserve_head_buffer(&mut self) {
+        self.head.reserve(INITIAL_HEAD_BYTES);
     }
 
     fn visit_since(&self, mark: Mark, mut visit: impl FnMut(&[u8])) {

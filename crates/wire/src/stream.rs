@@ -54,27 +54,30 @@ impl ChunkHeaders {
         Ok(Self { header, stream, seq: 0 })
     }
 
-    fn begun(&self) -> bool {
+    fn has_begun(&self) -> bool {
         self.seq > 0
     }
 
     pub(crate) fn begin(&mut self, total: usize) -> Result<MessageHeader, WireError> {
         let role = StreamRole::Begin { msg_type: self.header.msg_type, total: payload_len(total)? };
         let header = MessageHeader { msg_type: MessageType::StreamBegin, ..self.header };
-        Ok(self.part(header, role))
+        Ok(self.add_stream_part(header, role))
     }
 
     pub(crate) fn chunk(&mut self) -> MessageHeader {
         let payload_crc = self.header.payload_crc;
         let header = MessageHeader { payload_crc, ..MessageHeader::new(MessageType::StreamChunk) };
-        self.part(header, StreamRole::Chunk)
+        self.add_stream_part(header, StreamRole::Chunk)
     }
 
     pub(crate) fn end(&mut self, aborted: bool) -> MessageHeader {
-        self.part(MessageHeader::new(MessageType::StreamEnd), StreamRole::End { aborted })
+        self.add_stream_part(
+            MessageHeader::new(MessageType::StreamEnd),
+            StreamRole::End { aborted },
+        )
     }
 
-    fn part(&mut self, mut header: MessageHeader, role: StreamRole) -> MessageHeader {
+    fn add_stream_part(&mut self, mut header: MessageHeader, role: StreamRole) -> MessageHeader {
         header.stream = Some(StreamPart { id: self.stream, seq: self.seq, role });
         self.seq += 1;
         header
@@ -137,7 +140,7 @@ impl ChunkWriter {
         if self.ended {
             return Ok(false);
         }
-        if !self.heads.begun() {
+        if !self.heads.has_begun() {
             let header = self.heads.begin(self.left)?;
             encode_frame(out, &header, Bytes::new())?;
         }
@@ -159,7 +162,7 @@ impl ChunkWriter {
     /// # Errors
     /// Never fails in practice, because the frame is below the size limit.
     pub fn abort(mut self, out: &mut Segments) -> Result<(), WireError> {
-        if self.heads.begun() && !self.ended { self.end(out, true) } else { Ok(()) }
+        if self.heads.has_begun() && !self.ended { self.end(out, true) } else { Ok(()) }
     }
 
     fn end(&mut self, out: &mut Segments, aborted: bool) -> Result<(), WireError> {

@@ -8,7 +8,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::message::ZeroCopyMessage;
 use crate::error::WireError;
-use crate::handler::{ERROR_PAYLOAD, heartbeat, refuse_without_id};
+use crate::handler::{ERROR_PAYLOAD, handle_heartbeat, refuse_without_id};
 use crate::hello::{Notice, encode_error};
 use crate::io::{IoConfig, write_segments};
 use crate::kind::MessageType;
@@ -90,7 +90,7 @@ fn handle(
             delivered
         }
         (MessageType::Heartbeat, _) => {
-            heartbeat(&message.header(), &message.payload, answer).map(drop)
+            handle_heartbeat(&message.header(), &message.payload, answer).map(drop)
         }
         (MessageType::Request, Some(id)) => {
             let refusal = "this peer takes only Raft messages and heartbeats".to_owned();

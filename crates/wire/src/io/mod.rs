@@ -56,17 +56,17 @@ impl IoConfig {
 }
 
 /// Runs `act` with an optional timeout. The clock is read only if `act` has to wait.
-async fn within<T>(
+async fn with_timeout<T>(
     wait: Option<Duration>,
     step: &'static str,
     act: impl Future<Output = std::io::Result<T>>,
 ) -> Result<T, WireError> {
-    within_counted(wait, step, act, &mut None).await
+    with_tracked_timeout(wait, step, act, &mut None).await
 }
 
 /// Runs the I/O operation `act` with the optional timeout `wait`. If a timeout is given and `act` is not immediately ready, stores the
 /// start time of the wait in `waiting`.
-async fn within_counted<T>(
+async fn with_tracked_timeout<T>(
     wait: Option<Duration>,
     step: &'static str,
     act: impl Future<Output = std::io::Result<T>>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::{IoConfig, within, within_counted};
+use super::{IoConfig, with_timeout, with_tracked_timeout};
 use crate::assembler::ChunkAssembler;
 use crate::error::WireError;
 use crate::frame::{check_len, verify};
@@ -41,14 +41,14 @@ pub async fn read_message_with<R: AsyncRead + Unpin>(
     loop {
         if part.role == StreamRole::Chunk {
             let len = header.payload_len as usize;
-            let from = assembler.chunk(part, len)?;
-            let place = assembler.gather(part.id)?;
+            let from = assembler.check_chunk(part, len)?;
+            let place = assembler.buffer_mut(part.id)?;
             read_payload(stream, config, place, len, &mut left).await?;
             assembler.verify(&header, part.id, from)?;
-        } else if let Some(message) = assembler.turn(&header, part)? {
+        } else if let Some(message) = assembler.handle_begin_or_end(&header, part)? {
             return Ok((message.header, message.payload));
         }
-        if assembler.open() == 0 {
+        if assembler.incomplete_count() == 0 {
             return Err(WireError::Stream { id: part.id, reason: "was abandoned by its sender" });
         }
         header = read_header(stream, config, Some(config.timeout)).await?;
@@ -65,9 +65,10 @@ async fn read_header<R: AsyncRead + Unpin>(
 ) -> Result<MessageHeader, WireError> {
     const STEP: &str = "reading a header";
     let mut bytes = [0; MAX_HEADER_SIZE];
-    within(wait, STEP, stream.read_exact(&mut bytes[..MIN_HEADER_SIZE])).await?;
+    with_timeout(wait, STEP, stream.read_exact(&mut bytes[..MIN_HEADER_SIZE])).await?;
     let len = MessageHeader::peek_len(&bytes)?.unwrap_or(MIN_HEADER_SIZE);
-    within(Some(config.timeout), STEP, stream.read_exact(&mut bytes[MIN_HEADER_SIZE..len])).await?;
+    with_timeout(Some(config.timeout), STEP, stream.read_exact(&mut bytes[MIN_HEADER_SIZE..len]))
+        .await?;
     let header = MessageHeader::decode(&bytes[..len])?;
     check_len(&header, &config.limits)?;
     Ok(header)
@@ -84,11 +85,11 @@ async fn read_payload<R: AsyncRead + Unpin>(
     const STEP: &str = "reading a payload";
     let end = gather.len() + len;
     while gather.len() < end {
-        let mut room = gather.spare((end - gather.len()).min(CHUNK_BYTES));
+        let mut room = gather.reserve_spare((end - gather.len()).min(CHUNK_BYTES));
         let wait = config.timeout.min(*left);
         let mut waiting = None;
         let read = stream.read_buf(&mut room);
-        if within_counted(Some(wait), STEP, read, &mut waiting).await? == 0 {
+        if with_tracked_timeout(Some(wait), STEP, read, &mut waiting).await? == 0 {
             return Err(WireError::Closed { step: STEP });
         }
         *left = left.saturating_sub(waiting.map_or(Duration::ZERO, |since| since.elapsed()));

@@ -5,7 +5,7 @@ use std::io;
 use bytes::{BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::{IoConfig, within_counted};
+use super::{IoConfig, with_tracked_timeout};
 use crate::error::WireError;
 use crate::frame::Frame;
 use crate::limits::CHUNK_BYTES;
@@ -13,8 +13,8 @@ use crate::messages::MessageParser;
 
 /// Maximum read size while waiting for a chunk's header. It is small because payload bytes read along with the header must be copied,
 /// whereas later bytes are read directly into the message's buffer.
-const FEW_BYTES: usize = 4 << 10;
-const STEP: &str = "reading messages";
+const CHUNK_HEADER_READ_BYTES: usize = 4 << 10;
+const ERROR_CONTEXT: &str = "reading messages";
 
 /// The source of bytes of a [`MessageReader`].
 pub trait Source {
@@ -32,13 +32,13 @@ pub struct StreamSource<R> {
 
 impl<R: AsyncRead + Unpin> Source for StreamSource<R> {
     async fn read(&mut self, into: &mut MessageParser) -> io::Result<bool> {
-        if let Some((place, max_len)) = into.place() {
-            return Ok(self.stream.read_buf(&mut place.spare(max_len)).await? > 0);
+        if let Some((place, max_len)) = into.direct_read_buffer() {
+            return Ok(self.stream.read_buf(&mut place.reserve_spare(max_len)).await? > 0);
         }
         if self.buffer.capacity() < CHUNK_BYTES / 8 {
             self.buffer.reserve(CHUNK_BYTES);
         }
-        let max_len = if into.is_streaming() { FEW_BYTES } else { CHUNK_BYTES };
+        let max_len = if into.is_streaming() { CHUNK_HEADER_READ_BYTES } else { CHUNK_BYTES };
         let read = self.stream.read_buf(&mut (&mut self.buffer).limit(max_len)).await?;
         into.feed(self.buffer.split().freeze());
         Ok(read > 0)
@@ -82,18 +82,19 @@ impl<S: Source> MessageReader<S> {
             }
             let Self { source, config, parser } = self;
             let idle = parser.is_idle();
-            let left = if idle { None } else { parser.patience(|len| config.patience(len)) };
+            let left = if idle { None } else { parser.time_left(|len| config.patience(len)) };
             let step = if idle { config.idle } else { Some(config.timeout) };
             let wait = left.map_or(step, |left| Some(left.min(config.timeout)));
             let mut waiting = None;
-            let read = within_counted(wait, STEP, source.read(parser), &mut waiting).await?;
+            let read = with_tracked_timeout(wait, ERROR_CONTEXT, source.read(parser), &mut waiting)
+                .await?;
             if !idle && let Some(since) = waiting {
-                parser.waited(since.elapsed());
+                parser.charge_wait(since.elapsed());
             }
             match read {
                 true => {}
                 false if idle => return Ok(None),
-                false => return Err(WireError::Closed { step: STEP }),
+                false => return Err(WireError::Closed { step: ERROR_CONTEXT }),
             }
         }
     }

@@ -6,7 +6,7 @@ use straightway_buffer::packet::{PacketBuffer, take_buffer};
 use straightway_buffer::{Reason, count_copied};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-use super::within;
+use super::with_timeout;
 use crate::crc::crc32c;
 use crate::error::WireError;
 use crate::frame::payload_len;
@@ -16,8 +16,8 @@ use crate::segments::Segments;
 use crate::stream::ChunkHeaders;
 
 /// The size of the buffer that coalesces small slices into one write, for streams without vectored writes.
-const JOIN: usize = 16 << 10;
-const STEP: &str = "writing a message";
+const COALESCE_BYTES: usize = 16 << 10;
+const ERROR_CONTEXT: &str = "writing a message";
 
 /// Writes a message to `stream`: as one frame if it is small, otherwise in chunks. The payload is not copied if the stream supports
 /// vectored writes. `timeout` applies to each write.
@@ -86,15 +86,15 @@ async fn write_parts<W: AsyncWrite + Unpin>(
     out: &Segments,
     timeout: Duration,
 ) -> Result<(), WireError> {
-    if let Some(mut left) = out.only_part() {
+    if let Some(mut left) = out.as_contiguous() {
         if left.is_empty() {
             return Ok(());
         }
         while !left.is_empty() {
-            let written = within(Some(timeout), STEP, stream.write(left)).await?;
-            left = left.get(written..).filter(|_| written > 0).ok_or_else(nothing_taken)?;
+            let written = with_timeout(Some(timeout), ERROR_CONTEXT, stream.write(left)).await?;
+            left = left.get(written..).filter(|_| written > 0).ok_or_else(write_zero_error)?;
         }
-        return within(Some(timeout), STEP, stream.flush()).await;
+        return with_timeout(Some(timeout), ERROR_CONTEXT, stream.flush()).await;
     }
     let mut slices = Vec::with_capacity(out.max_slices());
     slices.extend(out.io_slices());
@@ -139,18 +139,18 @@ async fn write_all<'a, W: AsyncWrite + Unpin>(
     IoSlice::advance_slices(&mut left, 0);
     while !left.is_empty() {
         let written = match &*left {
-            [slice] => within(Some(timeout), STEP, stream.write(slice)).await?,
+            [slice] => with_timeout(Some(timeout), ERROR_CONTEXT, stream.write(slice)).await?,
             many if stream.is_write_vectored() => {
-                within(Some(timeout), STEP, stream.write_vectored(many)).await?
+                with_timeout(Some(timeout), ERROR_CONTEXT, stream.write_vectored(many)).await?
             }
-            [first, ..] if first.len() >= JOIN => {
-                within(Some(timeout), STEP, stream.write(first)).await?
+            [first, ..] if first.len() >= COALESCE_BYTES => {
+                with_timeout(Some(timeout), ERROR_CONTEXT, stream.write(first)).await?
             }
             many => {
-                let whole = joined(many);
+                let whole = coalesce(many);
                 let mut rest = &whole[..];
                 while !rest.is_empty() {
-                    match within(Some(timeout), STEP, stream.write(rest)).await? {
+                    match with_timeout(Some(timeout), ERROR_CONTEXT, stream.write(rest)).await? {
                         0 => break,
                         written => rest = &rest[written..],
                     }
@@ -159,22 +159,22 @@ async fn write_all<'a, W: AsyncWrite + Unpin>(
             }
         };
         if written == 0 {
-            return Err(nothing_taken());
+            return Err(write_zero_error());
         }
         IoSlice::advance_slices(&mut left, written);
     }
-    within(Some(timeout), STEP, stream.flush()).await
+    with_timeout(Some(timeout), ERROR_CONTEXT, stream.flush()).await
 }
 
-fn nothing_taken() -> WireError {
-    WireError::io(STEP)(io::ErrorKind::WriteZero.into())
+fn write_zero_error() -> WireError {
+    WireError::io(ERROR_CONTEXT)(io::ErrorKind::WriteZero.into())
 }
 
-/// Concatenates as many leading `parts` as fit in [`JOIN`] bytes. The caller must ensure that the first part fits.
-fn joined(parts: &[IoSlice<'_>]) -> PacketBuffer {
-    let mut whole = take_buffer(JOIN);
+/// Concatenates as many leading `parts` as fit in [`COALESCE_BYTES`] bytes. The caller must ensure that the first part fits.
+fn coalesce(parts: &[IoSlice<'_>]) -> PacketBuffer {
+    let mut whole = take_buffer(COALESCE_BYTES);
     for part in parts {
-        if whole.len() + part.len() > JOIN {
+        if whole.len() + part.len() > COALESCE_BYTES {
             break;
         }
         whole.extend_from_slice(part);

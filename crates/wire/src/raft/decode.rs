@@ -17,7 +17,7 @@ use super::{MAX_CHANGES, MAX_ENTRIES, MAX_MEMBERS};
 use crate::error::WireError;
 
 /// Maximum number of entries for which memory is reserved before they are decoded.
-const FEW_ENTRIES: usize = 256;
+const MAX_PREALLOCATED_ENTRIES: usize = 256;
 
 /// Decodes a message. Its entries, contexts and snapshot are slices of `data`, or copies with
 /// [`prost-codec`](crate#raft-rs-with-prost).
@@ -81,7 +81,7 @@ impl<D: IntoWireBytes> PayloadSource<'_, D> {
             return Ok(F::default());
         }
         // No underflow, because a nested value is shorter than the whole.
-        let from = self.len - inside.distance();
+        let from = self.len - inside.bytes_to_input_end();
         Ok(F::take(self.data, &mut self.shared, from..from + inside.len()))
     }
 }
@@ -127,7 +127,7 @@ impl ProtoDecode for Message {
                         // Estimate the number of entries from the length of the first one. Limit the estimate, because a
                         // short first entry proves nothing.
                         let more = reader.len() / (inside.len() + 2);
-                        entries.reserve_exact((1 + more).min(FEW_ENTRIES));
+                        entries.reserve_exact((1 + more).min(MAX_PREALLOCATED_ENTRIES));
                     }
                     if entries.len() == MAX_ENTRIES {
                         return Err(ProtoError::TooManyEntries);

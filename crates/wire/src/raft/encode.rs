@@ -15,13 +15,13 @@ use crate::segments::Segments;
 use crate::stream::ChunkWriter;
 
 /// The maximum size of an encoded protobuf message, in bytes.
-const MAX_ENCODED: usize = i32::MAX as usize;
+const MAX_ENCODED_BYTES: usize = i32::MAX as usize;
 
 /// Upper bound on the encoded size of a Raft message's integer fields and length prefixes. 15 fields take up to 11 bytes each (tag and
 /// varint), and one field with a two-byte tag takes up to 12.
-const MESSAGE: usize = 15 * 11 + 12;
+const MESSAGE_OVERHEAD_BYTES: usize = 15 * 11 + 12;
 /// Upper bound on the encoded size of a log entry's integer fields and length prefixes: 7 values of up to 11 bytes (tag and varint).
-const ENTRY: usize = 7 * 11;
+const ENTRY_OVERHEAD_BYTES: usize = 7 * 11;
 
 /// Encoded length of `message`.
 pub fn encoded_len(message: &Message) -> usize {
@@ -30,9 +30,9 @@ pub fn encoded_len(message: &Message) -> usize {
 
 /// Encodes `message` with one allocation.
 pub fn serialize_raft_message_fast(message: &Message) -> Result<Bytes, WireError> {
-    let mut buffer = Vec::with_capacity(checked(message.wire_len())?);
+    let mut buffer = Vec::with_capacity(check_encoded_len(message.wire_len())?);
     put(message, &mut ContiguousSink(&mut buffer));
-    count_gathered(LengthBound::of(message).payloads);
+    count_gathered(LengthBound::for_message(message).payloads);
     Ok(Bytes::from(buffer))
 }
 
@@ -41,8 +41,8 @@ pub fn serialize_raft_message_into(
     message: &Message,
     buffer: &mut impl WireBuffer,
 ) -> Result<(), WireError> {
-    let bound = LengthBound::of(message);
-    let len = checked(bound.len())?;
+    let bound = LengthBound::for_message(message);
+    let len = check_encoded_len(bound.len())?;
     if buffer.spare() < len && buffer.spare() < message.wire_len() {
         buffer.make_room(len);
     }
@@ -69,7 +69,7 @@ pub fn serialize_raft_message_vectored<S: Sink + ?Sized>(
     message: &Message,
     sink: &mut S,
 ) -> Result<(), WireError> {
-    checked(LengthBound::of(message).len())?;
+    check_encoded_len(LengthBound::for_message(message).len())?;
     put(message, sink);
     Ok(())
 }
@@ -86,7 +86,7 @@ pub fn encode_raft_message(
     max_len: usize,
     stream: u32,
 ) -> Result<Option<ChunkWriter>, WireError> {
-    let bound = LengthBound::of(message).len();
+    let bound = LengthBound::for_message(message).len();
     // Compute the exact length only if it matters.
     if bound > max_len.min(out.threshold()) {
         let len = message.wire_len();
@@ -97,7 +97,7 @@ pub fn encode_raft_message(
                 limit: max_len as u64,
             });
         }
-        checked(len)?;
+        check_encoded_len(len)?;
         if len > out.threshold() {
             let mut whole = Segments::new(out.cut());
             whole.reserve_parts(message.entries.len());
@@ -111,9 +111,9 @@ pub fn encode_raft_message(
     Ok(None)
 }
 
-fn checked(len: usize) -> Result<usize, WireError> {
-    if len > MAX_ENCODED {
-        let limit = MAX_ENCODED as u64;
+fn check_encoded_len(len: usize) -> Result<usize, WireError> {
+    if len > MAX_ENCODED_BYTES {
+        let limit = MAX_ENCODED_BYTES as u64;
         return Err(WireError::TooLarge { what: "a Raft message", len: len as u64, limit });
     }
     Ok(len)
@@ -134,10 +134,10 @@ struct LengthBound {
 }
 
 impl LengthBound {
-    fn of(message: &Message) -> Self {
-        let mut bound = Self { heads: MESSAGE, payloads: message.context.len() };
+    fn for_message(message: &Message) -> Self {
+        let mut bound = Self { heads: MESSAGE_OVERHEAD_BYTES, payloads: message.context.len() };
         for entry in &message.entries {
-            bound.heads += ENTRY;
+            bound.heads += ENTRY_OVERHEAD_BYTES;
             bound.payloads += entry.data.len() + entry.context.len();
         }
         if let Some(snapshot) = message.snapshot.as_ref() {
@@ -174,7 +174,7 @@ pub(super) trait ProtoEncode {
     /// Encodes the value as a nested field of another message.
     #[inline]
     fn put_nested<S: Sink + ?Sized>(&self, tag: u8, out: &mut ProtoWriter<'_, S>) {
-        out.tagged(tag, self.wire_len() as u64);
+        out.tagged_varint(tag, self.wire_len() as u64);
         self.put(out);
     }
 }
@@ -284,10 +284,10 @@ impl ProtoEncode for ConfState {
 
     fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         // One field for each id, like the library. Both forms can be read.
-        self.voters.iter().for_each(|id| out.tagged(0x08, *id));
-        self.learners.iter().for_each(|id| out.tagged(0x10, *id));
-        self.voters_outgoing.iter().for_each(|id| out.tagged(0x18, *id));
-        self.learners_next.iter().for_each(|id| out.tagged(0x20, *id));
+        self.voters.iter().for_each(|id| out.tagged_varint(0x08, *id));
+        self.learners.iter().for_each(|id| out.tagged_varint(0x10, *id));
+        self.voters_outgoing.iter().for_each(|id| out.tagged_varint(0x18, *id));
+        self.learners_next.iter().for_each(|id| out.tagged_varint(0x20, *id));
         out.uint(0x28, self.auto_leave.into());
     }
 }

@@ -32,26 +32,26 @@ pub(super) fn message_type(number: u64) -> Result<MessageType, ProtoError> {
         MsgRequestPreVote,
         MsgRequestPreVoteResponse,
     ];
-    one_of(&TYPES, number)
+    enum_from_number(&TYPES, number)
 }
 
 #[inline]
 pub(super) fn entry_type(number: u64) -> Result<EntryType, ProtoError> {
     use EntryType::{EntryConfChange, EntryConfChangeV2, EntryNormal};
-    one_of(&[EntryNormal, EntryConfChange, EntryConfChangeV2], number)
+    enum_from_number(&[EntryNormal, EntryConfChange, EntryConfChangeV2], number)
 }
 
 pub(super) fn change_type(number: u64) -> Result<ConfChangeType, ProtoError> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
-    one_of(&[AddNode, RemoveNode, AddLearnerNode], number)
+    enum_from_number(&[AddNode, RemoveNode, AddLearnerNode], number)
 }
 
 pub(super) fn transition(number: u64) -> Result<ConfChangeTransition, ProtoError> {
     use ConfChangeTransition::{Auto, Explicit, Implicit};
-    one_of(&[Auto, Implicit, Explicit], number)
+    enum_from_number(&[Auto, Implicit, Explicit], number)
 }
 
 #[inline]
-fn one_of<T: Copy>(values: &[T], number: u64) -> Result<T, ProtoError> {
+fn enum_from_number<T: Copy>(values: &[T], number: u64) -> Result<T, ProtoError> {
     usize::try_from(number).ok().and_then(|at| values.get(at)).copied().ok_or(ProtoError::Enum)
 }

@@ -4,13 +4,13 @@ use super::field::ByteField;
 use super::sink::Sink;
 
 /// Maximum length in bytes of a varint.
-const VARINT: usize = 10;
+const MAX_VARINT_BYTES: usize = 10;
 /// Maximum encoded length of a field tag plus its varint value, in bytes.
-const ROOM: usize = 2 + VARINT;
+const MAX_TAGGED_VARINT_BYTES: usize = 2 + MAX_VARINT_BYTES;
 /// Size of the buffer in which [`ProtoWriter`] batches field tags and varints before writing them out.
-const HEAD: usize = 128;
+const WRITE_BUFFER_BYTES: usize = 128;
 /// A mask that selects the varint continuation bit in each byte of a `u64`.
-const MORE: u64 = 0x8080_8080_8080_8080;
+const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
 
 /// An error in decoding protobuf bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,22 +79,22 @@ pub(super) fn bytes_len(bytes: &[u8]) -> usize {
 /// A protobuf writer that batches field tags and varints, to minimize the number of writes to its [`Sink`].
 pub(super) struct ProtoWriter<'a, S: Sink + ?Sized> {
     sink: &'a mut S,
-    head: [u8; HEAD],
+    head: [u8; WRITE_BUFFER_BYTES],
     len: usize,
 }
 
 impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
     pub(super) fn new(sink: &'a mut S) -> Self {
-        Self { sink, head: [0; HEAD], len: 0 }
+        Self { sink, head: [0; WRITE_BUFFER_BYTES], len: 0 }
     }
 
     /// Returns buffer space for one field tag and one varint, flushing the buffer first if necessary.
     #[inline]
-    fn room(&mut self) -> &mut [u8; ROOM] {
-        if self.len > HEAD - ROOM {
+    fn reserve_field(&mut self) -> &mut [u8; MAX_TAGGED_VARINT_BYTES] {
+        if self.len > WRITE_BUFFER_BYTES - MAX_TAGGED_VARINT_BYTES {
             self.flush();
         }
-        let from = self.len.min(HEAD - ROOM);
+        let from = self.len.min(WRITE_BUFFER_BYTES - MAX_TAGGED_VARINT_BYTES);
         match self.head[from..].first_chunk_mut() {
             Some(room) => room,
             None => unreachable!("`from` leaves room"),
@@ -103,8 +103,8 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
 
     /// Writes a one-byte tag followed by `number` as a varint, even if `number` is 0.
     #[inline]
-    pub(super) fn tagged(&mut self, tag: u8, number: u64) {
-        let room = self.room();
+    pub(super) fn tagged_varint(&mut self, tag: u8, number: u64) {
+        let room = self.reserve_field();
         room[0] = tag;
         self.len += 1 + put_varint(room, 1, number);
     }
@@ -113,7 +113,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
     #[inline]
     pub(super) fn uint(&mut self, tag: u8, number: u64) {
         if number != 0 {
-            self.tagged(tag, number);
+            self.tagged_varint(tag, number);
         }
     }
 
@@ -121,7 +121,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
     #[inline]
     pub(super) fn uint_wide(&mut self, tag: [u8; 2], number: u64) {
         if number != 0 {
-            let room = self.room();
+            let room = self.reserve_field();
             [room[0], room[1]] = tag;
             self.len += 2 + put_varint(room, 2, number);
         }
@@ -131,7 +131,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
     #[inline]
     pub(super) fn bytes(&mut self, tag: u8, bytes: &impl ByteField) {
         if !bytes.is_empty() {
-            self.tagged(tag, bytes.len() as u64);
+            self.tagged_varint(tag, bytes.len() as u64);
             self.flush();
             bytes.put(self.sink);
         }
@@ -151,7 +151,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
 /// Writes `number` as a varint into `room` at offset `at`, which is the tag's length (1 or 2). Returns the varint's length. Varints of up
 /// to eight bytes are assembled in a register.
 #[inline]
-fn put_varint(room: &mut [u8; ROOM], at: usize, mut number: u64) -> usize {
+fn put_varint(room: &mut [u8; MAX_TAGGED_VARINT_BYTES], at: usize, mut number: u64) -> usize {
     if number < 0x80 {
         room[at] = number.to_le_bytes()[0];
         return 1;
@@ -180,7 +180,7 @@ fn put_varint(room: &mut [u8; ROOM], at: usize, mut number: u64) -> usize {
     number = (number & 0x0fff_ffff) | ((number & 0x00ff_ffff_f000_0000) << 4);
     number = (number & 0x0000_3fff_0000_3fff) | ((number & 0x0fff_c000_0fff_c000) << 2);
     number = (number & 0x007f_007f_007f_007f) | ((number & 0x3f80_3f80_3f80_3f80) << 1);
-    number |= MORE & ((1 << (8 * (len - 1))) - 1);
+    number |= CONTINUATION_BITS & ((1 << (8 * (len - 1))) - 1);
     *word = number.to_le_bytes();
     len
 }
@@ -205,7 +205,7 @@ impl<'a> ProtoReader<'a> {
 
     /// Number of bytes from here to the end of the whole input.
     #[inline]
-    pub(super) fn distance(&self) -> usize {
+    pub(super) fn bytes_to_input_end(&self) -> usize {
         self.rest.len() + self.after
     }
 
@@ -229,11 +229,11 @@ impl<'a> ProtoReader<'a> {
         }
         if let Some(word) = self.rest.first_chunk::<8>() {
             let word = u64::from_le_bytes(*word);
-            let ends = !word & MORE;
+            let ends = !word & CONTINUATION_BITS;
             if ends != 0 {
                 let len = ends.trailing_zeros() as usize / 8 + 1;
                 // Mask the bytes behind the varint, then join 8 x 7 bits in three steps of doubling lanes.
-                let word = word & (u64::MAX >> (64 - 8 * len)) & !MORE;
+                let word = word & (u64::MAX >> (64 - 8 * len)) & !CONTINUATION_BITS;
                 let word = (word & 0x007f_007f_007f_007f) | ((word & 0x7f00_7f00_7f00_7f00) >> 1);
                 let word = (word & 0x0000_3fff_0000_3fff) | ((word & 0x3fff_0000_3fff_0000) >> 2);
                 let word = (word & 0x0fff_ffff) | ((word & 0x0fff_ffff_0000_0000) >> 4);
@@ -248,18 +248,22 @@ impl<'a> ProtoReader<'a> {
     #[inline(never)]
     fn long_varint(&mut self) -> Result<u64, ProtoError> {
         let mut number = 0;
-        for (index, byte) in self.rest.iter().take(VARINT).enumerate() {
+        for (index, byte) in self.rest.iter().take(MAX_VARINT_BYTES).enumerate() {
             number |= u64::from(byte & 0x7f) << (7 * index);
             if *byte < 0x80 {
                 // The tenth byte holds one bit.
-                if index == VARINT - 1 && *byte > 1 {
+                if index == MAX_VARINT_BYTES - 1 && *byte > 1 {
                     return Err(ProtoError::Varint);
                 }
                 self.rest = &self.rest[index + 1..];
                 return Ok(number);
             }
         }
-        Err(if self.rest.len() < VARINT { ProtoError::Truncated } else { ProtoError::Varint })
+        Err(if self.rest.len() < MAX_VARINT_BYTES {
+            ProtoError::Truncated
+        } else {
+            ProtoError::Varint
+        })
     }
 
     #[inline]
@@ -326,7 +330,7 @@ mod tests {
             let mut bytes = Vec::new();
             let mut whole = super::super::sink::ContiguousSink(&mut bytes);
             let mut out = ProtoWriter::new(&mut whole);
-            out.tagged(8, number);
+            out.tagged_varint(8, number);
             out.uint_wide([0x80, 1], number);
             out.flush();
             let len = bytes.len();

@@ -11,12 +11,12 @@ use super::kinds::{entry_type, message_type};
 use super::{MAX_MEMBERS, conf_change_in};
 
 /// Terms and indices have to be below this, so that sums with them never overflow.
-const MAX_NUMBER: u64 = 1 << 62;
+const TERM_AND_INDEX_LIMIT: u64 = 1 << 62;
 /// Maximum amount by which a peer's Raft term may exceed this node's. This allows for over a hundred years of elections, but stops a peer
 /// from jumping to the highest term.
 const MAX_TERM_STEP: u64 = 1 << 32;
 /// Maximum length of the `context` of a heartbeat or read-index request, in bytes.
-const MAX_CONTEXT: usize = 256;
+const MAX_CONTEXT_BYTES: usize = 256;
 /// Maximum number of pending reads that a leader keeps for its peers.
 const MAX_PENDING_READS: usize = 4096;
 
@@ -26,28 +26,28 @@ pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
     let number = message.msg_type as u64;
     let Ok(msg_type) = message_type(number) else {
         let judge = Judge { message, msg_type: MessageType::default(), facts };
-        return judge.hostile("a message has a known type", number, 0);
+        return judge.refuse_hostile("a message has a known type", number, 0);
     };
     let judge = Judge { message, msg_type, facts };
-    judge.envelope()?;
-    judge.numbers()?;
-    judge.extras()?;
+    judge.check_envelope()?;
+    judge.check_terms_and_indices()?;
+    judge.check_unexpected_fields()?;
     match msg_type {
-        MessageType::MsgAppend => judge.append(),
-        MessageType::MsgHeartbeat => judge.heartbeat(),
-        MessageType::MsgSnapshot => judge.snapshot(),
+        MessageType::MsgAppend => judge.check_append(),
+        MessageType::MsgHeartbeat => judge.check_heartbeat(),
+        MessageType::MsgSnapshot => judge.check_snapshot(),
         MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => {
-            judge.acknowledgement()
+            judge.check_acknowledgement()
         }
-        MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => judge.vote_request(),
+        MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => judge.check_vote_request(),
         MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
-            judge.vote()
+            judge.check_vote_response()
         }
-        MessageType::MsgTimeoutNow => judge.timeout_now(),
-        MessageType::MsgReadIndex => judge.read_request(),
-        MessageType::MsgReadIndexResp => judge.read_answer(),
+        MessageType::MsgTimeoutNow => judge.check_timeout_now(),
+        MessageType::MsgReadIndex => judge.check_read_request(),
+        MessageType::MsgReadIndexResp => judge.check_read_response(),
         // Refused with the envelope.
-        _ => judge.hostile("a message of this type is not sent", 0, 0),
+        _ => judge.refuse_hostile("a message of this type is not sent", 0, 0),
     }
 }
 
@@ -65,129 +65,139 @@ impl Judge<'_> {
     }
 
     #[cold]
-    fn hostile(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
+    fn refuse_hostile(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
         self.refuse(Severity::Hostile, rule, found, expected)
     }
 
     #[cold]
-    fn stale(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
+    fn refuse_stale(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
         self.refuse(Severity::Stale, rule, found, expected)
     }
 
-    fn at_most(&self, rule: &'static str, found: u64, limit: u64) -> Verdict {
-        if found > limit { self.hostile(rule, found, limit) } else { Ok(()) }
+    fn require_at_most(&self, rule: &'static str, found: u64, limit: u64) -> Verdict {
+        if found > limit { self.refuse_hostile(rule, found, limit) } else { Ok(()) }
     }
 
-    fn must_be(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
-        if found == expected { Ok(()) } else { self.hostile(rule, found, expected) }
+    fn require_equal(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
+        if found == expected { Ok(()) } else { self.refuse_hostile(rule, found, expected) }
     }
 
     /// Checks that the message is from the authenticated peer, is addressed to this node, and arrived on the right connection for its type.
-    fn envelope(&self) -> Verdict {
+    fn check_envelope(&self) -> Verdict {
         let Self { message, facts, .. } = *self;
         match lane_of(self.msg_type) {
             Some(lane) if lane == facts.lane => {}
-            Some(_) => return self.hostile("a message uses the lane of its type", 0, 0),
-            None => return self.hostile("a message of this type is not sent", 0, 0),
+            Some(_) => return self.refuse_hostile("a message uses the lane of its type", 0, 0),
+            None => return self.refuse_hostile("a message of this type is not sent", 0, 0),
         }
-        self.must_be("a message names its receiver", message.to, facts.self_id)?;
-        self.must_be("a message names the authenticated sender", message.from, facts.peer)?;
+        self.require_equal("a message names its receiver", message.to, facts.self_id)?;
+        self.require_equal("a message names the authenticated sender", message.from, facts.peer)?;
         if message.from == facts.self_id || message.from == INVALID_ID {
-            return self.hostile("the sender is another member", message.from, facts.peer);
+            return self.refuse_hostile("the sender is another member", message.from, facts.peer);
         }
         Ok(())
     }
 
     /// Checks that terms and indices are plausible and cannot overflow. Every message except `MsgReadIndex` must have a term, because
     /// raft-rs treats a message without a term as local.
-    fn numbers(&self) -> Verdict {
+    fn check_terms_and_indices(&self) -> Verdict {
         let m = self.message;
         for number in [m.term, m.log_term, m.index, m.commit, m.commit_term, m.reject_hint] {
-            self.at_most("terms and indices stay below 2^62", number, MAX_NUMBER - 1)?;
+            self.require_at_most(
+                "terms and indices stay below 2^62",
+                number,
+                TERM_AND_INDEX_LIMIT - 1,
+            )?;
         }
         if self.msg_type == MessageType::MsgReadIndex {
             // The library forwards this message without a term, and panics if it has one.
-            self.must_be("a request to read has no term", m.term, 0)?;
+            self.require_equal("a request to read has no term", m.term, 0)?;
         } else if m.term == 0 {
-            return self.hostile("a message has a term", 0, 1);
+            return self.refuse_hostile("a message has a term", 0, 1);
         }
         let limit = self.facts.term.saturating_add(MAX_TERM_STEP);
-        self.at_most("terms grow by elections", m.term, limit)?;
-        self.at_most("no entry is of a later term than its message", m.log_term, m.term)?;
-        self.at_most("no entry is of a later term than its message", m.commit_term, m.term)
+        self.require_at_most("terms grow by elections", m.term, limit)?;
+        self.require_at_most("no entry is of a later term than its message", m.log_term, m.term)?;
+        self.require_at_most("no entry is of a later term than its message", m.commit_term, m.term)
     }
 
     /// Rejects fields that do not belong to this message type. Also rejects `priority` and `request_snapshot`, which this crate never uses:
     /// the first can panic a node that has no term, and the second a node that has no snapshot.
-    fn extras(&self) -> Verdict {
+    fn check_unexpected_fields(&self) -> Verdict {
         let m = self.message;
-        self.must_be("priorities are not used", m.priority.cast_unsigned(), 0)?;
-        self.must_be("priorities are not used", m.deprecated_priority, 0)?;
-        self.must_be("snapshots are not requested", m.request_snapshot, 0)?;
+        self.require_equal("priorities are not used", m.priority.cast_unsigned(), 0)?;
+        self.require_equal("priorities are not used", m.deprecated_priority, 0)?;
+        self.require_equal("snapshots are not requested", m.request_snapshot, 0)?;
         let (entries, context) = match self.msg_type {
             MessageType::MsgAppend => (usize::MAX, 0),
             MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => (1, 0),
-            MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => (0, MAX_CONTEXT),
-            MessageType::MsgRequestVote if m.context[..] == *CAMPAIGN_TRANSFER => (0, MAX_CONTEXT),
+            MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => (0, MAX_CONTEXT_BYTES),
+            MessageType::MsgRequestVote if m.context[..] == *CAMPAIGN_TRANSFER => {
+                (0, MAX_CONTEXT_BYTES)
+            }
             _ => (0, 0),
         };
-        self.at_most("only some messages have entries", m.entries.len() as u64, entries as u64)?;
-        self.at_most(
+        self.require_at_most(
+            "only some messages have entries",
+            m.entries.len() as u64,
+            entries as u64,
+        )?;
+        self.require_at_most(
             "only some messages have a context, and it is short",
             m.context.len() as u64,
             context as u64,
         )?;
         let snapshot = m.snapshot.is_some() && self.msg_type != MessageType::MsgSnapshot;
-        self.must_be("only snapshot messages have a snapshot", snapshot.into(), 0)
+        self.require_equal("only snapshot messages have a snapshot", snapshot.into(), 0)
     }
 
     /// Checks that a message of the current term comes from that term's leader, if the leader is
     /// known.
-    fn by_leader(&self) -> Verdict {
+    fn check_sent_by_leader(&self) -> Verdict {
         let Self { message, facts, .. } = *self;
         if message.term == facts.term && facts.leader != INVALID_ID {
-            self.must_be("one member leads in a term", message.from, facts.leader)?;
+            self.require_equal("one member leads in a term", message.from, facts.leader)?;
         }
         Ok(())
     }
 
     /// Checks that `index` and `log_term` are both 0 or both non-zero. raft-rs reports term 0 for an unknown index, so a `log_term` of 0
     /// would match an index beyond the end of the log.
-    fn place(&self) -> Verdict {
+    fn check_log_position(&self) -> Verdict {
         let m = self.message;
         if (m.index == 0) == (m.log_term == 0) {
             return Ok(());
         }
-        self.hostile("an index has a term, and the other way round", m.log_term, m.index)
+        self.refuse_hostile("an index has a term, and the other way round", m.log_term, m.index)
     }
 
-    fn append(&self) -> Verdict {
+    fn check_append(&self) -> Verdict {
         let m = self.message;
-        self.by_leader()?;
-        self.place()?;
+        self.check_sent_by_leader()?;
+        self.check_log_position()?;
         let mut term = m.log_term.max(1);
         for (index, entry) in (m.index + 1..).zip(&m.entries) {
             // A gap makes the library panic.
-            self.must_be("entries follow one another", entry.index, index)?;
+            self.require_equal("entries follow one another", entry.index, index)?;
             if entry.term < term {
-                return self.hostile("terms of entries do not decrease", entry.term, term);
+                return self.refuse_hostile("terms of entries do not decrease", entry.term, term);
             }
             term = entry.term;
             let Ok(kind) = entry_type(entry.entry_type as u64) else {
-                return self.hostile("an entry has a known type", index, 0);
+                return self.refuse_hostile("an entry has a known type", index, 0);
             };
             if kind != EntryType::EntryNormal && conf_change_in(kind, &entry.data).is_err() {
-                return self.hostile("a change of members can be read", index, 0);
+                return self.refuse_hostile("a change of members can be read", index, 0);
             }
         }
-        self.at_most("no entry is of a later term than its message", term, m.term)?;
+        self.require_at_most("no entry is of a later term than its message", term, m.term)?;
         let last = m.index.saturating_add(m.entries.len() as u64);
-        self.at_most("terms and indices stay below 2^62", last, MAX_NUMBER - 1)
+        self.require_at_most("terms and indices stay below 2^62", last, TERM_AND_INDEX_LIMIT - 1)
     }
 
-    fn heartbeat(&self) -> Verdict {
+    fn check_heartbeat(&self) -> Verdict {
         let Self { message, facts, .. } = *self;
-        self.by_leader()?;
+        self.check_sent_by_leader()?;
         // A heartbeat of an old leader is answered without reading it. In any other one, the commit index covers only
         // entries that this member has acknowledged. The library panics if they are missing.
         if message.term >= facts.term && message.commit > facts.last_index {
@@ -197,47 +207,71 @@ impl Judge<'_> {
         Ok(())
     }
 
-    fn snapshot(&self) -> Verdict {
+    fn check_snapshot(&self) -> Verdict {
         let Self { message, facts, .. } = *self;
-        self.by_leader()?;
+        self.check_sent_by_leader()?;
         let metadata = message.get_snapshot().get_metadata();
         if metadata.index == 0 || metadata.term == 0 {
-            return self.hostile("a snapshot has an index and a term", metadata.index, 1);
+            return self.refuse_hostile("a snapshot has an index and a term", metadata.index, 1);
         }
-        self.at_most("terms and indices stay below 2^62", metadata.index, MAX_NUMBER - 1)?;
-        self.at_most("no entry is of a later term than its message", metadata.term, message.term)?;
+        self.require_at_most(
+            "terms and indices stay below 2^62",
+            metadata.index,
+            TERM_AND_INDEX_LIMIT - 1,
+        )?;
+        self.require_at_most(
+            "no entry is of a later term than its message",
+            metadata.term,
+            message.term,
+        )?;
         if metadata.index == facts.commit {
-            self.must_be("committed entries keep their term", metadata.term, facts.commit_term)?;
+            self.require_equal(
+                "committed entries keep their term",
+                metadata.term,
+                facts.commit_term,
+            )?;
         }
         match check_conf_state(metadata.get_conf_state()) {
             Ok(()) => Ok(()),
-            Err((rule, found)) => self.hostile(rule, found, 0),
+            Err((rule, found)) => self.refuse_hostile(rule, found, 0),
         }
     }
 
     /// On the leader, checks that an append or heartbeat response refers to no index beyond the end of the log. Otherwise the leader would
     /// count nonexistent entries as replicated, and continue sending from there.
-    fn acknowledgement(&self) -> Verdict {
+    fn check_acknowledgement(&self) -> Verdict {
         let Self { message: m, facts, .. } = *self;
         if m.term != facts.term || facts.leader != facts.self_id {
             return Ok(());
         }
-        self.at_most("no member has more entries than the leader", m.index, facts.last_index)?;
-        self.at_most(
+        self.require_at_most(
+            "no member has more entries than the leader",
+            m.index,
+            facts.last_index,
+        )?;
+        self.require_at_most(
             "no member has more entries than the leader",
             m.reject_hint,
             facts.last_index,
         )?;
-        self.at_most("no member has more entries than the leader", m.commit, facts.last_index)
+        self.require_at_most(
+            "no member has more entries than the leader",
+            m.commit,
+            facts.last_index,
+        )
     }
 
-    fn vote_request(&self) -> Verdict {
+    fn check_vote_request(&self) -> Verdict {
         let Self { message: m, facts, .. } = *self;
-        self.place()?;
+        self.check_log_position()?;
         let behind = (m.log_term, m.index) < (facts.last_term, facts.last_index);
         if self.msg_type == MessageType::MsgRequestPreVote && facts.term == 0 && behind {
             // The library would answer with its own term, and panic because it has none.
-            return self.stale("without a term nothing is refused", m.index, facts.last_index);
+            return self.refuse_stale(
+                "without a term nothing is refused",
+                m.index,
+                facts.last_index,
+            );
         }
         Ok(())
     }
@@ -245,55 +279,63 @@ impl Judge<'_> {
     /// Rejects a vote response if this node has no leader, and either has unpersisted log entries or may not be elected. raft-rs panics if
     /// a node wins an election with unpersisted entries. Legitimate votes are unaffected, because a candidate persists its log before
     /// requesting votes.
-    fn vote(&self) -> Verdict {
+    fn check_vote_response(&self) -> Verdict {
         let facts = self.facts;
         if facts.leader == INVALID_ID && !(facts.settled && facts.promotable) {
-            return self.stale("votes count when the log is on the disk", facts.settled.into(), 1);
+            return self.refuse_stale(
+                "votes count when the log is on the disk",
+                facts.settled.into(),
+                1,
+            );
         }
         Ok(())
     }
 
     /// Rejects `MsgTimeoutNow`, which starts an election, while the log has unpersisted entries. A sole voter would win immediately, and
     /// raft-rs panics if a new leader has such entries.
-    fn timeout_now(&self) -> Verdict {
-        self.by_leader()?;
+    fn check_timeout_now(&self) -> Verdict {
+        self.check_sent_by_leader()?;
         if !self.facts.settled {
-            return self.stale("elections begin when the log is on the disk", 0, 1);
+            return self.refuse_stale("elections begin when the log is on the disk", 0, 1);
         }
         Ok(())
     }
 
-    fn read_request(&self) -> Verdict {
+    fn check_read_request(&self) -> Verdict {
         let facts = self.facts;
         if facts.leader != facts.self_id {
-            return self.stale("reads are asked of the leader", facts.self_id, facts.leader);
+            return self.refuse_stale("reads are asked of the leader", facts.self_id, facts.leader);
         }
         if facts.pending_reads >= MAX_PENDING_READS {
             let found = facts.pending_reads as u64;
             let limit = MAX_PENDING_READS as u64;
-            return self.stale("reads that wait are limited", found, limit);
+            return self.refuse_stale("reads that wait are limited", found, limit);
         }
-        self.read_context()
+        self.check_read_context()
     }
 
-    fn read_answer(&self) -> Verdict {
-        self.by_leader()?;
-        self.read_context()
+    fn check_read_response(&self) -> Verdict {
+        self.check_sent_by_leader()?;
+        self.check_read_context()
     }
 
-    fn read_context(&self) -> Verdict {
+    fn check_read_context(&self) -> Verdict {
         let [entry] = self.message.get_entries() else {
-            return self.hostile("a read has one context", self.message.entries.len() as u64, 1);
+            return self.refuse_hostile(
+                "a read has one context",
+                self.message.entries.len() as u64,
+                1,
+            );
         };
         // A read without a context is never confirmed.
         if entry.data.is_empty() {
-            return self.hostile("a read has one context", 0, 1);
+            return self.refuse_hostile("a read has one context", 0, 1);
         }
         let len = entry.data.len() + entry.context.len();
-        self.at_most(
+        self.require_at_most(
             "only some messages have a context, and it is short",
             len as u64,
-            MAX_CONTEXT as u64,
+            MAX_CONTEXT_BYTES as u64,
         )
     }
 }
