@@ -150,17 +150,13 @@ impl KeepMembers {
         tag: &str,
         cursor: u64,
     ) -> Option<MemberAnswer> {
-        match self.ledger.cluster().map(Arc::as_ref).zip(member) {
-            Some((cluster, member)) => {
-                ask(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor }).await
-            }
-            None => {
-                let note = |error: &KeepError| {
-                    tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
-                };
-                self.local_tagged_keys(tag, cursor).await.inspect_err(note).ok()
-            }
+        if let Some((cluster, member)) = self.ledger.cluster().map(Arc::as_ref).zip(member) {
+            return ask(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor }).await;
         }
+        let warn = |error: &KeepError| {
+            tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
+        };
+        self.local_tagged_keys(tag, cursor).await.inspect_err(warn).ok()
     }
 
     /// Lists one page of this node's kept keys that carry the purge tag `tag`, starting at `cursor`.
