@@ -1,19 +1,18 @@
 //! Follows `index.json` to the manifests and configurations of a bundle, and makes [`BundleContents`] of them.
 use std::collections::{BTreeMap, BTreeSet};
 
-use oci_spec::image::{
-    ANNOTATION_REF_NAME, ANNOTATION_TITLE, Descriptor, ImageIndex, ImageManifest,
-};
+use oci_spec::image::{ANNOTATION_TITLE, Descriptor, ImageIndex, ImageManifest};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 
-use super::archive::{END_OF_ARCHIVE, EntryName, MAX_ENTRY_BYTES, OCI_LAYOUT_JSON, padding};
-use super::blob::{BundleBlob, digest_text, has_digest, is_blob_digest};
+use super::archive::{END_OF_ARCHIVE, EntryName, OCI_LAYOUT_JSON, padding};
+use super::blob::{BundleBlob, digest_text, has_digest};
 use super::checks::{OWNER_DIGITS, check};
+use super::descriptor::{annotation, blob_of, name_of, new_image_record};
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList, ReusedBlob};
 use super::error::{BundleError, truncate_for_message};
-use super::images::{attach_referrers, full_name};
+use super::images::attach_referrers;
 use crate::digest::Algorithm;
 use crate::record::image::OCI_INDEX;
 use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Referrer};
@@ -39,8 +38,6 @@ pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v
 pub(super) const ABSENT_ANNOTATION: &str = "vnd.straightway.absent";
 /// The annotation that lists which [`ABSENT_ANNOTATION`] blobs were left out because they belong to unselected platforms.
 pub(super) const OMITTED_ANNOTATION: &str = "vnd.straightway.omitted";
-/// The annotation in which `docker save` and containerd store an image's full name.
-pub(super) const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
 /// The annotation that holds the digest of a signed manifest. `docker save` and containerd put it on signatures in place of a name.
 const SUBJECT_ANNOTATION: &str = "io.containerd.manifest.subject";
 
@@ -513,35 +510,6 @@ impl LayoutReader {
     }
 }
 
-/// Creates an image record without files, taking the name from the annotations of `root`.
-fn new_image_record(root: &Descriptor, version: String) -> Result<ArtifactRecord, BundleError> {
-    let Some(full) = name_of(root) else {
-        return Err(BundleError::Unnamed(version));
-    };
-    let (name, digest) =
-        full.split_once('@').map_or((full, None), |(name, digest)| (name, Some(digest)));
-    if digest.is_some_and(|digest| digest != version) {
-        return Err(BundleError::invalid_name("the name of another image", full));
-    }
-    let (repository, tag) = match name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
-        Some((repository, tag)) => (repository, Some(tag)),
-        None => (name, digest.is_none().then_some("latest")),
-    };
-    let image = ArtifactRecord::new(RecordKind::Docker, repository.to_owned(), version);
-    Ok(ArtifactRecord { tags: tag.map(str::to_owned).into_iter().collect(), ..image })
-}
-
-fn name_of(root: &Descriptor) -> Option<&str> {
-    let name = match [FULL_NAME_ANNOTATION, ANNOTATION_REF_NAME].map(|name| annotation(root, name))
-    {
-        // An export has completed it, and the mirror's registry may have no `library/`.
-        [Some(full), Some(short)] if full == full_name(short) => Some(short),
-        [full, short] => full.or(short),
-    };
-    // A single word is a tag by convention.
-    name.filter(|name| name.contains(['/', ':']))
-}
-
 fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
     *budget = budget
         .checked_sub(files)
@@ -560,22 +528,6 @@ fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), Bu
 
 fn missing_blob_error(blob: &BundleBlob) -> BundleError {
     BundleError::Missing(EntryName::Blob(blob.hex.clone()).to_string())
-}
-
-fn blob_of(descriptor: &Descriptor) -> Result<BundleBlob, BundleError> {
-    let digest = descriptor.digest();
-    let hex = match digest.split_once(':') {
-        Some((algorithm, hex)) if is_blob_digest(algorithm, hex) => hex.to_owned(),
-        _ => return Err(BundleError::invalid_name("a SHA-256 or SHA-512", digest)),
-    };
-    match u64::try_from(descriptor.size()) {
-        Ok(len) if len <= MAX_ENTRY_BYTES => Ok(BundleBlob { hex, len }),
-        _ => Err(BundleError::WrongSize(hex)),
-    }
-}
-
-fn annotation<'a>(descriptor: &'a Descriptor, name: &str) -> Option<&'a str> {
-    descriptor.annotations().as_ref()?.get(name).map(String::as_str)
 }
 
 fn parse<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, BundleError> {

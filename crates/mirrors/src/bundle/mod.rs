@@ -7,6 +7,7 @@
 mod archive;
 mod blob;
 mod checks;
+mod descriptor;
 mod earlier;
 mod error;
 mod images;

@@ -9,12 +9,13 @@ use serde::Serialize;
 
 use super::blob::BundleBlob;
 use super::checks::{MAX_LOCKS, MAX_TAGS, is_lock_digest};
+use super::descriptor::FULL_NAME_ANNOTATION;
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList};
 use super::error::BundleError;
 use super::images::full_name;
 use super::layout::{
-    ABSENT_ANNOTATION, BundleContents, CONFIG_TYPE, FULL_NAME_ANNOTATION, ImportMode,
-    MAX_DOCUMENT_BYTES, OMITTED_ANNOTATION, OWN_MODEL_TYPE,
+    ABSENT_ANNOTATION, BundleContents, CONFIG_TYPE, ImportMode, MAX_DOCUMENT_BYTES,
+    OMITTED_ANNOTATION, OWN_MODEL_TYPE,
 };
 use crate::hub::HubRequest;
 use crate::record::ArtifactRecord;
