@@ -2,19 +2,22 @@
 //!
 //! Imported files use the same cache keys as anonymous requests. Each file is handled by the member that owns its key, unless an
 //! [`ImportPlacement`] chooses other members.
+mod call;
 mod error;
 mod hashing;
 mod holder;
+mod local;
 mod placement;
 mod site;
 mod striped;
 #[cfg(test)]
 mod tests;
 
+pub use call::{FoundBody, HolderCall, WantedFile};
 pub use error::{TransferError, TransferStream};
 pub use hashing::BodyHasher;
 pub(crate) use holder::answer_member;
-pub use holder::{BUNDLE_CALL, FoundBody, HolderCall, ResponseHolders, WantedFile, collect};
+pub use holder::{BUNDLE_CALL, ResponseHolders, collect};
 pub use placement::{Holder, ImportPlacement};
 pub use site::{BundleOperator, MirrorSite, ResponseForm, file_fields};
 pub use striped::FileShare;

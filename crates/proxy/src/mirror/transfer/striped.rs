@@ -7,9 +7,10 @@ use http::Method;
 use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::BundleError;
 
+use super::call::HolderCall;
 use super::error::{TransferError, TransferStream};
 use super::hashing::BodyHasher;
-use super::holder::{HolderCall, ResponseHolders};
+use super::holder::ResponseHolders;
 use super::placement::Holder;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;

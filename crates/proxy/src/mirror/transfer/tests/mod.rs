@@ -7,7 +7,8 @@ use http::HeaderMap;
 use straightway_cache::RawDiskCache;
 use straightway_mirrors::record::RecordKind;
 
-use super::holder::{HolderCall, ResponseHolders, WantedFile, collect};
+use super::call::{HolderCall, WantedFile};
+use super::holder::{ResponseHolders, collect};
 use super::site::{BundleOperator, MirrorSite, ResponseForm};
 use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
