@@ -3,6 +3,7 @@
 mod any_host;
 pub(super) mod forms;
 pub(super) mod known;
+mod named_body;
 mod one_body;
 mod own_models;
 mod pages;
@@ -15,15 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LOCATION, RANGE, VARY};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use straightway_caching::Forward;
+use http::header::{ACCEPT, CACHE_CONTROL, RANGE, VARY};
+use http::{HeaderMap, HeaderValue, Method, Response};
 use straightway_mirrors::{Class, Client, Form, Origin, Preset};
 
 use self::passed::PassedVisit;
-use self::response::{
-    as_client, finish, grants_access, join_name_and_body, local_response, set_body,
-};
+use self::response::{as_client, finish, local_response};
 use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
 use super::hot::{AnswerBasis, MAX_GENERATED_PAGE_BYTES, MirrorHit};
@@ -33,15 +31,15 @@ use super::pulls::Pull;
 use super::reader::OwnReader;
 use super::recorded::RecordReader;
 use super::steps::StepSource;
-use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, COMPARED_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER,
-    name_grants_access, set_header,
+    BodyName, COMPARED_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, name_grants_access,
+    set_header,
 };
 use crate::route::{
     CENTRE_PROBE_PATH, LocatedResource, MIRROR_URL_HEADER, MirrorRouting, spelling,
@@ -347,104 +345,6 @@ impl<'a> MirrorVisit<'a> {
         self.get_or_stale(first_step, anonymous).await
     }
 
-    /// Completes the response from `named`, a name entry (a bodiless response that points to a shared body), by fetching that body.
-    async fn fetch_named_body(&self, mut named: ProxyResponse) -> Answer {
-        if named.result.reason == Some(Reason::OriginError) {
-            Box::pin(self.use_complete_version(named.head.headers_mut())).await;
-        }
-        let mut is_confirmed = false;
-        loop {
-            if let Some(redirect) = self.redirect_to_seen_version(&named) {
-                return Ok(redirect);
-            }
-            if named.head.status() != StatusCode::OK {
-                return Ok(named);
-            }
-            if self.client.method == Method::HEAD {
-                let fields = named.head.headers_mut();
-                fields.remove(CONTENT_LENGTH);
-                let mut len = fields.remove(LENGTH_HEADER);
-                // Some clients refuse a file without a length, which the origin may not state.
-                if len.is_none() {
-                    let body = Box::pin(self.stored_body_of(fields)).await;
-                    len = body.and_then(|body| body.head.headers().get(CONTENT_LENGTH).cloned());
-                    AnswerBasis::prevent_reuse(&mut named);
-                }
-                named.head.headers_mut().extend(len.map(|len| (CONTENT_LENGTH, len)));
-                return Ok(named);
-            }
-            let Some(name) = BodyName::from_headers(named.head.headers()) else {
-                return self.fetch_unshared().await;
-            };
-            if !self.satisfies_if_match(&name) {
-                *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
-                return Ok(named);
-            }
-            let request = self.request_for_body(name, named.head.headers());
-            if matches!(self.mirrored.form(), Form::File)
-                && !self.mirrors.store.may_hold(request.key())
-                && let Some(whole) =
-                    Box::pin(self.public_body(&request, named.head.headers())).await
-            {
-                return Ok(join_name_and_body(named, whole));
-            }
-            let body = self.get(&request).await?;
-            if !grants_access(&named.head, &body.head) {
-                drop(body);
-                return self.fetch_unshared().await;
-            }
-            if !is_outdated(&body) {
-                return Ok(join_name_and_body(named, body));
-            }
-            if std::mem::replace(&mut is_confirmed, true) {
-                let is_changing = body.head.status() == StatusCode::CONFLICT;
-                return if is_changing { Err(OriginError::Replaced.into()) } else { Ok(body) };
-            }
-            named = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
-        }
-    }
-
-    /// Requests the headers and the body as one cache entry. Used when the origin's headers do not identify a body that could be shared.
-    async fn fetch_unshared(&self) -> Answer {
-        let (_, mut whole) = self.get_or_stale(MirrorStep::Whole, None).await?;
-        AnswerBasis::prevent_reuse(&mut whole);
-        Ok(whole)
-    }
-
-    /// Builds the request for the body that `name` identifies. It targets that exact version even if the branch has moved, because the
-    /// client may already have seen the version in a `HEAD` response.
-    fn request_for_body(&self, mut name: BodyName, named: &HeaderMap) -> Arc<ProxyRequest> {
-        let located = &self.mirrored.located;
-        let preset = self.client.preset();
-        name.versioned_path = preset
-            .filter(|_| located.elsewhere.is_none())
-            .and_then(|preset| preset.versioned_path(&located.place.path, named));
-        self.request(MirrorStep::Body(name), None)
-    }
-
-    /// Redirects the client to the version that its earlier `HEAD` request saw, if `named` now refers to a different version.
-    fn redirect_to_seen_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
-        let preset = self.client.preset()?;
-        let client = as_client(self.client, "");
-        let current = || preset.versioned_path(client.path, named.head.headers());
-        let bound = preset.bound_path(&client).filter(|bound| current().as_ref() != Some(bound))?;
-        let location = format!("{}{bound}", self.client.route_path()).try_into().ok()?;
-        let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
-        let mut response =
-            ProxyResponse::new(self.client, Response::new(()), ProxyBody::Empty, result);
-        *response.head.status_mut() = StatusCode::TEMPORARY_REDIRECT;
-        response.head.headers_mut().extend([(LOCATION, location), (CONTENT_LENGTH, 0.into())]);
-        Some(response)
-    }
-
-    fn satisfies_if_match(&self, name: &BodyName) -> bool {
-        let lines = self.client.headers.get_all(IF_MATCH);
-        let mut tags =
-            lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).peekable();
-        tags.peek().is_none()
-            || tags.any(|tag| [b"*", name.etag.as_bytes()].contains(&tag.trim_ascii()))
-    }
-
     /// Sends the cache request for `step`, and falls back to a stale response if the origin times out or fails. Tries the client's own
     /// cached response first, then the response for `anonymous`. After a timeout, the origin request continues in the background.
     async fn get_or_stale(
@@ -611,11 +511,4 @@ fn is_found(response: &ProxyResponse) -> bool {
 fn indicates_outage(response: &ProxyResponse) -> bool {
     is_outage(response.head.status())
         || !is_found(response) && response.head.extensions().get::<FromBackup>().is_some()
-}
-
-/// Whether a request for a specific body version failed because the origin now has a different version, lacks the file, or denies access.
-fn is_outdated(body: &ProxyResponse) -> bool {
-    let status = body.head.status();
-    status == StatusCode::CONFLICT
-        || matches!(StatusClass::from_status(status), StatusClass::Missing | StatusClass::Denied)
 }

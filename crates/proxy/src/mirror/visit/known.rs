@@ -11,7 +11,8 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CacheStatus;
 use straightway_mirrors::{Form, HubQuestion, HubRequest, Place};
 
-use super::{MirrorVisit, as_client, grants_access, join_name_and_body, set_body};
+use super::MirrorVisit;
+use super::response::{as_client, grants_access, join_name_and_body, set_body};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::former;
 use crate::mirror::reader::{NodePath, OwnReader};

@@ -8,7 +8,8 @@ use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::Digest;
 
-use super::{MirrorVisit, grants_access};
+use super::MirrorVisit;
+use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::reader::NodePath;
 use crate::request::ProxyRequest;

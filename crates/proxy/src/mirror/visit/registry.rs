@@ -5,8 +5,9 @@ use http::{HeaderMap, Response};
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list, tags_in};
 
+use super::MirrorVisit;
 use super::known::to_stale_response;
-use super::{MirrorVisit, grants_access};
+use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::lists::read_to_vec;
 use crate::mirror::recorded::RecordReader;
