@@ -6,6 +6,7 @@ mod own_fields;
 mod public;
 mod s3_signature;
 mod settings;
+mod signed;
 pub(crate) mod stripe;
 
 use std::borrow::Cow;
@@ -24,6 +25,8 @@ use straightway_caching::{
 use straightway_mirrors::{Hasher, Preset};
 
 pub use self::client::ClientInfo;
+pub(crate) use self::signed::looks_signed;
+use self::signed::{is_signed, signs_fields};
 use crate::redact::redacted;
 use crate::request::mirrored::{COMPARED_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER};
 use crate::request::own_fields::OwnFields;
@@ -540,46 +543,6 @@ impl ProxyRequest {
         }
         copy
     }
-}
-
-/// Whether a presigned URL's signature covers any header besides `Host`. If not, the signature stays valid when range or conditional
-/// headers change.
-fn signs_fields(query: &str) -> bool {
-    query.split('&').filter_map(|parameter| parameter.split_once('=')).any(|(name, fields)| {
-        name.to_ascii_lowercase().ends_with("-signedheaders") && fields != "host"
-    })
-}
-
-/// Whether `query` looks like that of a signed, expiring URL, judging by parameter names such as `sig`, `token` or `expires`.
-pub(crate) fn looks_signed(query: &str) -> bool {
-    let mut names = query
-        .split('&')
-        .filter_map(|parameter| parameter.split('=').next())
-        .map(str::to_ascii_lowercase);
-    names.any(|name| {
-        ["sig", "token", "expire", "hmac", "auth"].iter().any(|word| name.contains(word))
-    })
-}
-
-/// Whether a request carries an object store signature (such as S3's) or an HTTP message signature (RFC 9421).
-fn is_signed(headers: &HeaderMap, query: Option<&str>) -> bool {
-    const SCHEMES: [&str; 6] = ["AWS", "GOOG", "OSS", "SharedKey", "Signature", "HMAC"];
-    const PARAMETERS: [&str; 2] = ["X-Amz-Signature=", "X-Goog-Signature="];
-    let begins = |text: &[u8], starts: &[&str]| {
-        starts.iter().any(|start| {
-            text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
-        })
-    };
-    // One pass over the names is cheaper than a search for each.
-    let signs = |name: &HeaderName| match name.as_str() {
-        "signature" => true,
-        "authorization" => begins(headers[name].as_bytes(), &SCHEMES),
-        _ => false,
-    };
-    headers.keys().any(signs)
-        || query.is_some_and(|query| {
-            query.split('&').any(|parameter| begins(parameter.as_bytes(), &PARAMETERS))
-        })
 }
 
 #[cfg(test)]
