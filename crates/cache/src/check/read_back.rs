@@ -136,7 +136,7 @@ impl ReadBack {
                 let catalog = &self.reads.catalog;
                 match &self.description {
                     Some(known) => {
-                        drop(catalog.drop_unusable(known, self.location, Removal::Corrupt))
+                        catalog.drop_unusable(known, self.location, Removal::Corrupt);
                     }
                     None => catalog.forget_unreadable(self.hash, self.location),
                 }
