@@ -225,7 +225,7 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 (0..FULL_BATCH_ITEMS)
-                    .for_each(|item| sender.send_with_urgency(item, false).expect("open"))
+                    .for_each(|item| sender.send_with_urgency(item, false).expect("open"));
             });
             receiver.wait_for_batch(hour());
             assert_eq!(sender.len(), FULL_BATCH_ITEMS);

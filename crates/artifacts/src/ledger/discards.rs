@@ -71,7 +71,7 @@ impl Discarder<'_> {
             }
             // No answer of a member that has yet to apply it may be used.
             Discard::Named(named) => {
-                self.invalidate_in_flight(&[Purge::Key(named.repository.clone())])
+                self.invalidate_in_flight(&[Purge::Key(named.repository.clone())]);
             }
             Discard::Stem(stem) => {
                 self.with_invalidation(

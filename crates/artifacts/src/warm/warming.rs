@@ -572,7 +572,7 @@ impl<'a> Warming<'a> {
                 Some((at, Ok(result))) => done.push((at, result)),
                 Some((_, Err(error))) if error.is_fatal() => return Err(error),
                 Some((at, Err(error))) => {
-                    self.fail(&targets_of(at), &error, error.is_client_error())
+                    self.fail(&targets_of(at), &error, error.is_client_error());
                 }
             }
         }

@@ -367,7 +367,7 @@ async fn bring_up_to_date(
         match updated.await {
             Ok(slot) => drop(ready.insert(at, slot)),
             Err(error) if outdated[at] || is_disk_failure(&path, &error) => {
-                faults.push((path, error))
+                faults.push((path, error));
             }
             Err(error) => return Err(error),
         }

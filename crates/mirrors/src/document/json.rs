@@ -69,7 +69,7 @@ impl JsonScanner {
     fn push_byte(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
         match (self.state, byte) {
             (State::InName | State::InValue | State::InOther, _) => {
-                self.push_string_byte(byte, map, out)
+                self.push_string_byte(byte, map, out);
             }
             // Dropped, because any amount of it would have to be held.
             (State::BeforeColon, _) if byte.is_ascii_whitespace() => {}

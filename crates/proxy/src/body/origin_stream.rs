@@ -145,7 +145,7 @@ impl OriginStream {
                 Some(sums) => stream.sums = Some(Box::new(sums.into_check())),
                 None => {
                     stream.hasher =
-                        request.hasher(fields, end).as_deref().map(new_background_hasher)
+                        request.hasher(fields, end).as_deref().map(new_background_hasher);
                 }
             }
         }

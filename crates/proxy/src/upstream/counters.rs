@@ -124,7 +124,7 @@ impl OriginCounter {
         } else if let Some(streak) = &self.streak {
             match StatusClass::from_status(status) {
                 StatusClass::Outage => {
-                    streak.record_failure(OriginFault::Status, FailureStage::Throttled)
+                    streak.record_failure(OriginFault::Status, FailureStage::Throttled);
                 }
                 _ => streak.record_response(),
             }

@@ -173,7 +173,7 @@ fn split_blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
             match label.strip_suffix("-----") {
                 Some(label) => open = Some(Block { line, label, lines: Vec::new() }),
                 None => {
-                    found.push(Err(error_at_line(line, "this line must end with five hyphens")))
+                    found.push(Err(error_at_line(line, "this line must end with five hyphens")));
                 }
             }
             continue;

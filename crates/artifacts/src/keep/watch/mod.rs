@@ -59,7 +59,7 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
             match () {
                 () if copy.protects_any() && !is_idle => sleep(POLL_INTERVAL).await,
                 () if keeps.cluster().is_some() => {
-                    sleep_until(next_check(IDLE_POLL_INTERVAL)).await
+                    sleep_until(next_check(IDLE_POLL_INTERVAL)).await;
                 }
                 () => copy.wait_until_protecting().await,
             }

@@ -115,7 +115,7 @@ impl Advisor<'_> {
         match (reason, status.unwrap_or(200)) {
             (Reason::NoLifetime, 404 | 410) => self.suggest_setting("not_found_ttl = \"1m\""),
             (Reason::StaleOnArrival, 404 | 410) if is_mirror => {
-                self.suggest_setting("not_found_ttl = \"1m\"")
+                self.suggest_setting("not_found_ttl = \"1m\"");
             }
             (_, 400..) => self.add_sentence("No setting gives such an error a lifetime."),
             (Reason::StaleOnArrival, _) if is_mirror => self.suggest_setting("ttl = \"1m\""),

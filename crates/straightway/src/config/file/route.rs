@@ -104,7 +104,7 @@ const KEYS: &[(&str, Reader)] = &[
     }),
     ("query", read_query),
     ("ignore_query", |route, value, found| {
-        route.query = QueryRule::Without(read_names(value, found))
+        route.query = QueryRule::Without(read_names(value, found));
     }),
     ("unkeyed_query", read_unkeyed_query),
     // Read together, after all others.
@@ -120,7 +120,7 @@ const KEYS: &[(&str, Reader)] = &[
     }),
     ("no_proxy", read_no_proxy),
     ("request_headers", |route, value, found| {
-        route.request_headers = read_header_changes(value, true, found)
+        route.request_headers = read_header_changes(value, true, found);
     }),
     ("response_headers", |route, value, found| {
         route.response_headers = read_header_changes(value, false, found);
