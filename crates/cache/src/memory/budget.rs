@@ -145,6 +145,15 @@ impl MemoryBudget {
         Some(state.ceiling())
     }
 
+    /// Whether the headroom has no space for `bytes` more that sockets may pin. Below a cgroup limit that cannot be read, that is assumed
+    /// once the limit has been reached. Always `false` without a RAM cache, because nothing measures the memory then.
+    pub(crate) fn lacks_headroom(&self, bytes: u64) -> bool {
+        let state = self.state.lock();
+        let is_used_up = state.estimate.is_some_and(|estimate| estimate.slack < bytes);
+        let is_unknown = state.hidden.as_ref().is_some_and(HiddenLimit::was_reached);
+        state.setting > 0 && (is_used_up || is_unknown)
+    }
+
     /// Records a page cache miss of `bytes` bytes for a small object. Such misses shift memory from the RAM cache to the page cache.
     pub(crate) fn note_small_miss(&self, bytes: u64) {
         self.for_page_cache.fetch_add(bytes, Ordering::Relaxed);
@@ -276,6 +285,7 @@ mod tests {
                 budget.try_grow(400 * MIB, 2 * MIB).is_some()
             };
             assert_eq!((0..100).take_while(is_replaced).count(), expected);
+            assert_eq!(budget.lacks_headroom(2 * MIB), kept_mib > 0);
         }
     }
 

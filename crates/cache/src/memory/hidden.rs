@@ -62,6 +62,11 @@ impl HiddenLimit {
         self.cutback.map_or(u64::MAX, |cutback| cutback.ceiling(Instant::now()))
     }
 
+    /// Whether the cgroup was ever found full.
+    pub(super) fn was_reached(&self) -> bool {
+        self.cutback.is_some()
+    }
+
     /// Whether the RAM cache must not allocate, because the cgroup was found full within the last [`BALLAST_CHECK_INTERVAL`] or the cache's
     /// limit has dropped to zero.
     pub(super) fn is_full(&self) -> bool {

@@ -29,9 +29,11 @@ impl ReadSide {
     /// Reads a pinned file range as folios (2 MiB page cache units) where possible. Returns `true` if the whole range is then known to be
     /// in memory. Blocks.
     pub(super) fn read_folios(&self, range: FileRange) -> bool {
-        let Some(file) = self.disk.mapped_file().filter(|_| !self.is_memory_short()) else {
+        let Some(file) = self.disk.mapped_file() else { return false };
+        // Slow clients that have pinned all frames come here next, before the system has dropped any page.
+        if self.is_memory_short() || self.disk.frames().budget.lacks_headroom(FOLIO_BYTES) {
             return false;
-        };
+        }
         let mut at = range.offset;
         let end = range.offset + range.len;
         let mut has_all = true;

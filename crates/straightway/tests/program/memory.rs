@@ -110,6 +110,31 @@ impl Objects {
         assert!(answer.status == 200 && answer.body == self.body(number), "object {number}");
     }
 
+    /// Starts 200 short downloads, calls `after_each` with the number of each, and only then reads them. Each client can hold a huge page
+    /// with its few bytes, and all of them more than [`LIMIT`].
+    fn stall_clients(&self, node: &Node, after_each: impl Fn(usize)) {
+        let stall = |number: usize| {
+            let object = number % Self::COUNT;
+            let start = (number / Self::COUNT % 8) << 21;
+            let mut client = TcpStream::connect(node.data).unwrap();
+            let range = format!("Range: bytes={start}-{}", start + 99_999);
+            write!(
+                client,
+                "GET /{object} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{range}\r\n\r\n"
+            )
+            .unwrap();
+            client.read_exact(&mut [0]).expect("the node lives");
+            after_each(number);
+            (client, &self.body(object)[start..][..100_000])
+        };
+        for (mut client, expected) in (0..200).map(stall).collect::<Vec<_>>() {
+            let mut received = Vec::new();
+            client.read_to_end(&mut received).unwrap();
+            assert!(received.ends_with(expected));
+        }
+        self.download(node, 0);
+    }
+
     /// Downloads one after the other until the frames take `bytes`.
     fn fill(&self, node: &Node, bytes: u64) {
         let mut numbers = 0..;
@@ -192,6 +217,14 @@ fn with_tmpfs(folder: &str) -> Option<[&str; 6]> {
 }
 
 #[test]
+fn slow_clients_that_hold_all_frames_do_not_pin_the_headroom_too() {
+    let Some(group) = Group::new("stalled") else { return };
+    let folder = folder_on_disk();
+    let node = group.node(folder.path(), &[], &[]);
+    Objects::stored_in(&node).stall_clients(&node, |_| {});
+}
+
+#[test]
 fn a_hidden_limit_is_measured_for_all_disks_and_counts_the_pages_in_sockets() {
     let Some(wrapper) = with_tmpfs("/sys/fs/cgroup") else { return };
     let Some(group) = Group::new("hidden") else { return };
@@ -209,29 +242,11 @@ fn a_hidden_limit_is_measured_for_all_disks_and_counts_the_pages_in_sockets() {
         warnings() > 0 && memory(&node, "limit") < LIMIT - HEADROOM
     });
 
-    // Each of these clients holds a huge page with its few bytes, and all of them more than the limit.
-    let stall = |number: usize| {
-        let object = number % Objects::COUNT;
-        let start = (number / Objects::COUNT % 8) << 21;
-        let mut client = TcpStream::connect(node.data).unwrap();
-        let range = format!("Range: bytes={start}-{}", start + 99_999);
-        write!(
-            client,
-            "GET /{object} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{range}\r\n\r\n"
-        )
-        .unwrap();
-        client.read_exact(&mut [0]).expect("the node lives");
+    objects.stall_clients(&node, |number| {
         if number.is_multiple_of(8) {
             objects.download(&node, number / 8);
         }
-        (client, &objects.body(object)[start..][..100_000])
-    };
-    for (mut client, expected) in (0..200).map(stall).collect::<Vec<_>>() {
-        let mut received = Vec::new();
-        client.read_to_end(&mut received).unwrap();
-        assert!(received.ends_with(expected));
-    }
-    objects.download(&node, 0);
+    });
     assert_eq!(warnings(), 1, "{}", log());
 }
 
