@@ -145,13 +145,12 @@ impl MemoryBudget {
         Some(state.ceiling())
     }
 
-    /// Whether the headroom has no space for `bytes` more that sockets may pin. Below a cgroup limit that cannot be read, that is assumed
+    /// Whether `bytes`, which include the RAM cache, would reach into the headroom. Below a cgroup limit that cannot be read, that is assumed
     /// once the limit has been reached. Always `false` without a RAM cache, because nothing measures the memory then.
-    pub(crate) fn lacks_headroom(&self, bytes: u64) -> bool {
+    pub(crate) fn exceeds_ceiling(&self, bytes: u64) -> bool {
         let state = self.state.lock();
-        let is_used_up = state.estimate.is_some_and(|estimate| estimate.slack < bytes);
         let is_unknown = state.hidden.as_ref().is_some_and(HiddenLimit::was_reached);
-        state.setting > 0 && (is_used_up || is_unknown)
+        state.setting > 0 && (bytes > state.ceiling() || is_unknown)
     }
 
     /// Records a page cache miss of `bytes` bytes for a small object. Such misses shift memory from the RAM cache to the page cache.
@@ -258,6 +257,7 @@ mod tests {
         for (available, resident, limit) in [(900, 0, 500), (28, 500, 400), (700, 400, 500)] {
             leave(available);
             assert_eq!(budget.update_allowance(|| resident * MIB).limit, limit * MIB);
+            assert_eq!(budget.exceeds_ceiling(502 * MIB), limit < 500);
         }
     }
 
@@ -285,7 +285,6 @@ mod tests {
                 budget.try_grow(400 * MIB, 2 * MIB).is_some()
             };
             assert_eq!((0..100).take_while(is_replaced).count(), expected);
-            assert_eq!(budget.lacks_headroom(2 * MIB), kept_mib > 0);
         }
     }
 

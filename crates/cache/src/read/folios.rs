@@ -30,8 +30,11 @@ impl ReadSide {
     /// in memory. Blocks.
     pub(super) fn read_folios(&self, range: FileRange) -> bool {
         let Some(file) = self.disk.mapped_file() else { return false };
+        let frames = self.disk.frames();
         // Slow clients that have pinned all frames come here next, before the system has dropped any page.
-        if self.is_memory_short() || self.disk.frames().budget.lacks_headroom(FOLIO_BYTES) {
+        if self.is_memory_short()
+            || frames.budget.exceeds_ceiling(frames.resident_bytes() + FOLIO_BYTES)
+        {
             return false;
         }
         let mut at = range.offset;
