@@ -228,7 +228,7 @@ mod local {
         Err(block)
     }
 
-    pub(super) fn put_with_care(_: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
+    pub(super) fn put_slow(_: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
         Err(block)
     }
 
