@@ -231,7 +231,7 @@ mod models {
         loom::model(|| {
             let table = Arc::new(PinTable::new(1));
             let bytes = Arc::new(AtomicU64::new(1));
-            table.open_segment(0, 1, 1);
+            table.open(0, 1, 1);
             let reader = {
                 let table = table.clone();
                 let bytes = bytes.clone();
@@ -245,7 +245,7 @@ mod models {
             table.mark_draining(0);
             if table.try_free(0) {
                 bytes.store(2, Ordering::Release);
-                table.open_segment(0, 1, 2);
+                table.open(0, 1, 2);
             }
             reader.join().expect("the reader is content");
             assert_eq!(table.pins_held(), 0, "transient pins are all taken off");
@@ -259,7 +259,7 @@ mod models {
         loom::model(|| {
             let table = Arc::new(PinTable::new(2));
             let bytes = Arc::new(AtomicU64::new(1));
-            table.open_segment(0, 2, 1);
+            table.open(0, 2, 1);
             let reader = {
                 let table = table.clone();
                 let bytes = bytes.clone();
@@ -273,8 +273,8 @@ mod models {
             table.mark_draining(0);
             if table.try_free(0) {
                 bytes.store(2, Ordering::Release);
-                table.open_segment(1, 1, 2);
-                table.open_segment(0, 1, ALIKE);
+                table.open(1, 1, 2);
+                table.open(0, 1, ALIKE);
             }
             reader.join().expect("the reader is content");
             assert_eq!(table.pins_held(), 0);
@@ -288,7 +288,7 @@ mod models {
         loom::model(|| {
             let table = Arc::new(PinTable::new(1));
             let is_wanted = Arc::new(AtomicU32::new(0));
-            table.open_segment(0, 1, 1);
+            table.open(0, 1, 1);
             assert!(table.pin_leader(0));
             table.mark_draining(0);
             let reader = {
@@ -315,7 +315,7 @@ mod models {
         bounded.preemption_bound = Some(3);
         bounded.check(|| {
             let table = Arc::new(PinTable::new(1));
-            table.open_segment(0, 1, 1);
+            table.open(0, 1, 1);
             let readers: Vec<_> = (0..2)
                 .map(|_| {
                     let table = table.clone();

@@ -17,7 +17,7 @@ fn hash(first: u64, ahead: u64, n: u64) -> u64 {
 fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<IndexTable> {
     let table = IndexTable::new(5 * BUCKET_BYTES);
     for (hash, unit) in hashes.into_iter().zip(1..) {
-        assert_eq!(table.insert(hash, place(unit)), Ok(None));
+        assert_eq!(table.insert(hash, location_at(unit)), Ok(None));
     }
     Arc::new(table)
 }
@@ -44,15 +44,15 @@ fn a_move_hides_nothing() {
         let others = (1..4).map(|n| hash(0, 1, n)).chain((0..4).map(|n| hash(1, 3, n)));
         let table = table([moving].into_iter().chain(others));
         let new = hash(0, 1, 9);
-        let found = beside(
+        let found = run_concurrently(
             &table,
             move |table| (table.find(moving), table.find(new)),
-            |table| assert_eq!(table.insert(new, place(90)), Ok(None)),
+            |table| assert_eq!(table.insert(new, location_at(90)), Ok(None)),
         );
-        assert_eq!(found.0, Some(place(1)));
-        assert!(found.1.is_none() || found.1 == Some(place(90)), "{found:?}");
+        assert_eq!(found.0, Some(location_at(1)));
+        assert!(found.1.is_none() || found.1 == Some(location_at(90)), "{found:?}");
         let bucket = table.locate(moving).map(|(slot, _)| slot.bucket);
-        assert_eq!((bucket, table.find(new)), (Some(3), Some(place(90))));
+        assert_eq!((bucket, table.find(new)), (Some(3), Some(location_at(90))));
     });
 }
 
@@ -64,12 +64,12 @@ fn a_growth_hides_nothing() {
         let moving = u64::MAX << 32;
         let staying = hash(1, 1, 0);
         let table = table([moving, staying]);
-        let found = beside(
+        let found = run_concurrently(
             &table,
             move |table| (table.find(moving), table.find(staying)),
             |table| assert!(table.grow(9, &mut table.writing.lock())),
         );
-        assert_eq!(found, (Some(place(1)), Some(place(2))));
+        assert_eq!(found, (Some(location_at(1)), Some(location_at(2))));
         assert_eq!(table.locate(moving).map(|(slot, _)| slot.bucket), Some(4));
     });
 }
@@ -79,12 +79,12 @@ fn a_growth_hides_nothing() {
 fn an_overwrite_has_no_gap() {
     loom::model(|| {
         let table = table([1]);
-        let found = beside(
+        let found = run_concurrently(
             &table,
             |table| table.find(1),
-            |table| assert_eq!(table.insert(1, place(50)), Ok(Some(place(1)))),
+            |table| assert_eq!(table.insert(1, location_at(50)), Ok(Some(location_at(1)))),
         );
-        assert!(found == Some(place(1)) || found == Some(place(50)), "{found:?}");
+        assert!(found == Some(location_at(1)) || found == Some(location_at(50)), "{found:?}");
     });
 }
 
@@ -93,16 +93,16 @@ fn an_overwrite_has_no_gap() {
 fn a_removal_leaves_no_place_to_another_key() {
     loom::model(|| {
         let table = table([1]);
-        let found = beside(
+        let found = run_concurrently(
             &table,
             |table| (table.find(2), table.find(1)),
             |table| {
-                assert_eq!(table.remove(1), Some(place(1)));
-                assert_eq!(table.insert(2, place(20)), Ok(None));
+                assert_eq!(table.remove(1), Some(location_at(1)));
+                assert_eq!(table.insert(2, location_at(20)), Ok(None));
             },
         );
-        assert!([None, Some(place(20))].contains(&found.0), "{found:?}");
-        assert!([None, Some(place(1))].contains(&found.1), "{found:?}");
+        assert!([None, Some(location_at(20))].contains(&found.0), "{found:?}");
+        assert!([None, Some(location_at(1))].contains(&found.1), "{found:?}");
     });
 }
 
@@ -112,20 +112,20 @@ fn a_mark_of_use_brings_nothing_back() {
     loom::model(|| {
         let moving = u64::MAX << 32;
         let table = table([1, 2, moving]);
-        beside(
+        run_concurrently(
             &table,
             move |table| {
-                table.touch(1, place(1));
-                table.touch(2, place(2));
-                table.touch(moving, place(3));
+                table.touch(1, location_at(1));
+                table.touch(2, location_at(2));
+                table.touch(moving, location_at(3));
             },
             |table| {
-                assert!(table.insert(1, place(50)).is_ok());
+                assert!(table.insert(1, location_at(50)).is_ok());
                 assert!(table.remove(2).is_some());
                 assert!(table.grow(9, &mut table.writing.lock()));
             },
         );
-        assert_eq!((table.find(1), table.find(2), table.len()), (Some(place(50)), None, 2));
-        assert!(table.find(moving).is_some_and(|found| found.same_place(place(3))));
+        assert_eq!((table.find(1), table.find(2), table.len()), (Some(location_at(50)), None, 2));
+        assert!(table.find(moving).is_some_and(|found| found.is_same_extent(location_at(3))));
     });
 }
