@@ -261,7 +261,7 @@ impl CatalogueState {
         let value = purge.value.as_str();
         let count = match scope {
             PurgeScope::Key => usize::from(self.remove_entry(value, effects).is_some()),
-            // `go_on` counts them when it removes them.
+            // `continue_command` counts them when it removes them.
             PurgeScope::Tag => {
                 effects.rest = Some(RemainingWork::Tag(value.into()));
                 0
