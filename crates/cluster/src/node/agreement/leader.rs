@@ -230,7 +230,10 @@ impl LeaderClient {
                 }
                 Ok(Err(_)) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
                 _ => {
-                    return Err(ClusterError::Timeout { what: "a purge", waited: PROPOSAL_TIMEOUT });
+                    return Err(ClusterError::Timeout {
+                        what: "a purge",
+                        waited: PROPOSAL_TIMEOUT,
+                    });
                 }
             }
         }
