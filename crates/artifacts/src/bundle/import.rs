@@ -23,6 +23,7 @@ use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
 use super::destination::{ImportDestination, place_bodies};
+use super::relisted::RelistedVersions;
 use super::reuse::{
     ReuseSource, SitedRecord, find_sources, image_name, missing_files_error, needed_sources,
     site_for,
@@ -94,6 +95,7 @@ pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<SitedRecord>,
     /// The digest of the bundle, from [`BundleContents::digest`].
     pub(crate) digest: String,
+    pub(crate) relisted: RelistedVersions,
     skipped: BTreeSet<String>,
     import: Import,
     mode: ImportMode,
@@ -141,8 +143,8 @@ impl<'a> OpenBundle<'a> {
         import.note_known_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
-        let skipped = if reused.is_empty() || mode == ImportMode::Blobs {
-            BTreeSet::new()
+        let (skipped, relisted) = if reused.is_empty() || mode == ImportMode::Blobs {
+            (BTreeSet::new(), RelistedVersions::default())
         } else {
             let ledger = keeps.ledger.read();
             skip_removed(&ledger, &digest, &mut artifacts, &reused, &sources, skips_missing)
@@ -151,6 +153,7 @@ impl<'a> OpenBundle<'a> {
         Ok(Self {
             artifacts,
             digest,
+            relisted,
             skipped,
             import,
             mode,

@@ -31,6 +31,7 @@ mod run;
 mod scenario;
 mod site;
 mod strays;
+mod updates;
 mod upkeep;
 mod verify;
 mod world;

@@ -28,7 +28,7 @@ use crate::world::wall_clock::now_ms;
 /// The seconds that pass between the looks at a site that breaks an invariant which may lag.
 const LAG_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 /// How long a command may run while an earlier one stands still, because it may wait for that one.
-const OVERTAKING_LIMIT: Duration = Duration::from_millis(200);
+pub(crate) const OVERTAKING_LIMIT: Duration = Duration::from_millis(200);
 /// The time after which the work has ended that a command has left to tasks.
 const AFTERMATH: Duration = Duration::from_secs(20);
 /// A node ends a lease within this time if the command has never learned of it, because the answer was lost.

@@ -142,14 +142,19 @@ impl Generator {
         }
     }
 
-    /// An update that is imported again after a later one, or after a clean-up.
+    /// An update that is imported again after a later one, or after or during a clean-up.
     fn updates(&mut self, repository: Repository) -> [Step; 4] {
         let base = repository.version(0);
         let [update, later] = [1, 2].map(|number| Command::UpdateKept(repository.version(number)));
         let change = self.random.one_of(&[later, Command::Remove(base)]);
         let last = match self.interruption() {
+            _ if change == later && self.random.one_in(2) => {
+                let removals =
+                    [Command::Remove(base), Command::Prune(repository), Command::Purge(base)];
+                let how = Interruption::Run(self.pick(), self.random.one_of(&removals));
+                Step::Interrupt(self.pick(), update, self.events(60), how)
+            }
             _ if self.random.one_in(2) => Step::Run(self.pick(), update),
-            // An update chooses its versions before its commit, so no order of the two explains an `rm` in between.
             Interruption::Run(pick, _) => self.export_during(Step::Run(pick, update)),
             how => Step::Interrupt(self.pick(), update, self.events(60), how),
         };
