@@ -52,6 +52,8 @@ pub(super) struct ReaderCheck {
     failures: u64,
     /// Whether the reader has hashed the whole body.
     has_hashed: bool,
+    /// Whether the reader needs a check now, although a reader of the whole body would ask for one later.
+    demands_check: bool,
 }
 
 /// The digest of the bytes so far, and the checksums of their slices.
@@ -80,7 +82,14 @@ impl ReaderCheck {
         let progress = source.cache.checks.get_or_create(request.key(), &version);
         progress.send_modify(|state| state.whole_readers += usize::from(is_whole));
         let failures = progress.borrow().failures;
-        Some(Self { source: source.clone(), progress, sums, failures, has_hashed: false })
+        Some(Self {
+            source: source.clone(),
+            progress,
+            sums,
+            failures,
+            has_hashed: false,
+            demands_check: false,
+        })
     }
 
     /// Disables hashing if every slice is already verified on some member, and returns a cheaper checksum comparison to use instead. Call
@@ -122,8 +131,11 @@ impl ReaderCheck {
         }
         let mut progress = self.progress.subscribe();
         let failures = self.failures;
-        let may_complete =
-            self.source.has_fetched.load(Relaxed) || progress.borrow().expects_verdict();
+        // A reader of the whole body may have fetched these slices, and its verdict may come after the client's last range.
+        self.demands_check = progress.borrow().is_left_to_whole_reader();
+        let may_complete = self.demands_check
+            || self.source.has_fetched.load(Relaxed)
+            || progress.borrow().expects_verdict();
         // The missing slice may have arrived since the last survey.
         self.progress.send_if_modified(CheckProgress::end_pause);
         drop(self);
@@ -149,8 +161,7 @@ impl Drop for ReaderCheck {
             state.has_unhashed_slice |= source.has_fetched.load(Relaxed) && !self.has_hashed;
             let is_due = state.has_new_slice
                 || !state.is_running && state.rests_until < Some(Instant::now());
-            // A reader of the whole body is about to find the right checksums, and asks then.
-            if is_due && (state.whole_readers == 0 || state.right_sums.is_some()) {
+            if self.demands_check || is_due && !state.is_left_to_whole_reader() {
                 state.asked += 1;
                 begins = !std::mem::replace(&mut state.is_running, true);
                 // Any member may have fetched a slice since the last check.

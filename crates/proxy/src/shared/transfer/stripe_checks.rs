@@ -55,6 +55,11 @@ impl CheckProgress {
         self.is_running && (self.has_unhashed_slice || self.stage != CheckStage::Surveying)
     }
 
+    /// Whether a reader of the whole body has yet to find the right checksums. It asks for a check when it ends.
+    pub(crate) fn is_left_to_whole_reader(&self) -> bool {
+        self.whole_readers > 0 && self.right_sums.is_none()
+    }
+
     /// Makes a paused check task poll the members again now. Returns whether the task was paused.
     pub(crate) fn end_pause(&mut self) -> bool {
         let is_pausing = self.stage == CheckStage::Pausing;

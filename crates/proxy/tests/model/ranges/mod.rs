@@ -411,3 +411,16 @@ fn a_member_that_knows_it_is_cut_off_refuses_the_end_without_pauses() {
         });
     }
 }
+
+#[test]
+fn the_last_range_waits_for_the_digest_beside_an_unread_whole_response() {
+    for fault in [Fault::Never, Fault::Always] {
+        Site::run(3, SHORT_SLICE, async |site| {
+            *site.fault.lock() = fault;
+            let _unread = site.get(0, None, false).await;
+            let range = site.get(0, Some(&(1..LEN)), false).await;
+            assert_eq!(range.status(), StatusCode::PARTIAL_CONTENT);
+            assert_eq!(range.collect().await.is_ok(), fault == Fault::Never, "{fault:?}");
+        });
+    }
+}
