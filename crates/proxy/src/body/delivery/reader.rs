@@ -195,6 +195,12 @@ impl DeliveryReader {
             };
             match step {
                 ReadStep::Bytes(bytes) => {
+                    if let Some(slices) = &self.slices
+                        && slices.reaches_seam(self.progress.rest.start, bytes.len())
+                        && Box::pin(slices.completes_wrong_body()).await
+                    {
+                        return Err(OriginError::WrongDigest);
+                    }
                     self.progress.advance(&bytes);
                     return Ok(Some(bytes));
                 }
@@ -231,7 +237,7 @@ impl DeliveryReader {
             checksum.update(&last);
             Some(checksum.finalize())
         };
-        match slices.wait_for_digest_check().await {
+        match slices.wait_for_digest_check(self.progress.start).await {
             None => ReadStep::Bytes(last),
             Some(DigestCheck::Right(checksum)) if delivered_sum() == Some(checksum) => {
                 ReadStep::Bytes(last)

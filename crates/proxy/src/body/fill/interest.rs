@@ -13,6 +13,7 @@ use crate::origin::response::OriginResponse;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::{ReaderInterest, SliceSchedule};
+use crate::shared::transfer::seam::RangeSeam;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
 use crate::store::transient::TransientBody;
@@ -212,6 +213,7 @@ fn new_fill(
         received: 0,
         check: DigestCheck::NotBegun,
         has_unhashed_slice: false,
+        seam: RangeSeam::default(),
     };
     let reach = if transient.is_some() { transient_pin_count(window) } else { MAX_PINNED };
     SliceFill {

@@ -324,39 +324,49 @@ impl SliceReader {
         None
     }
 
-    /// Waits for the result of the body's digest check, if one is running. Call it before sending the last bytes of the range. `None` means
-    /// that the reader can finish without a result.
-    pub(crate) async fn wait_for_digest_check(&self) -> Option<DigestCheck> {
-        let fill = self
-            .enrolment
-            .as_ref()
-            .map(|enrolment| &enrolment.fill)
-            .or(self.found_fill.as_ref())?;
-        let is_over =
-            |check: DigestCheck| !matches!(check, DigestCheck::NotBegun | DigestCheck::At(_));
+    fn fill(&self) -> Option<&Arc<SliceFill>> {
+        self.enrolment.as_ref().map(|enrolment| &enrolment.fill).or(self.found_fill.as_ref())
+    }
+
+    /// Whether a client of the whole body may leave after the `len` bytes from `offset`, because it has the rest from ranges.
+    pub(crate) fn reaches_seam(&self, offset: u64, len: usize) -> bool {
+        self.is_whole
+            && self.fill().is_some_and(|fill| fill.state.lock().seam.is_reached_by(offset, len))
+    }
+
+    /// Waits for the result of the body's digest check, if one is running. Call it before sending the last bytes of the range that began at
+    /// `start`. `None` means that the reader can finish without a result.
+    pub(crate) async fn wait_for_digest_check(&self, start: u64) -> Option<DigestCheck> {
+        let fill = self.fill()?;
         if self.awaits_digest() {
             self.bodies.store.hurry();
             let verdict =
-                fill.wait_until(|state| Some(state.check).filter(|check| is_over(*check)));
+                fill.wait_until(|state| Some(state.check).filter(|check| check.is_over()));
             let verdict = timeout(self.request.route.settings.stall_timeout, verdict).await;
             return Some(verdict.unwrap_or(DigestCheck::GivenUp));
         }
-        // A client that puts the body together from ranges must not get the last of them, if they are wrong together.
+        if !self.request.precedes_whole {
+            fill.state.lock().seam.note_range(start);
+        }
+        self.completes_wrong_body().await.then_some(DigestCheck::Wrong)
+    }
+
+    /// Waits for the verdict if all slices have arrived. A client that puts the body together from parts must not get the last of them, if
+    /// they are wrong together.
+    pub(crate) async fn completes_wrong_body(&self) -> bool {
+        let Some(fill) = self.fill() else { return false };
         let verdict = fill.wait_until(|state| {
             let is_coming = |index| match state.schedule.known_state(index) {
                 Some(state) => matches!(state, SliceState::Arriving | SliceState::Complete),
                 None => self.bodies.store.may_hold(&self.body.slice_key(index)),
             };
-            let is_awaited = !is_over(state.check)
+            let is_awaited = !state.check.is_over()
                 && state.fetched.values().all(|slice| slice.body.has_ended())
                 && (state.check != DigestCheck::NotBegun
                     || digest::is_due(&self.bodies, &self.request, fill, state))
                 && (0..self.body.slice_count()).rev().all(is_coming);
             (!is_awaited).then_some(state.check)
         });
-        timeout(RANGE_DIGEST_TIMEOUT, verdict)
-            .await
-            .ok()
-            .filter(|check| *check == DigestCheck::Wrong)
+        timeout(RANGE_DIGEST_TIMEOUT, verdict).await.is_ok_and(|check| check == DigestCheck::Wrong)
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! A reader that has had a slice stored asks for a check. Other readers do so now and then, because a member may have returned with
 //! unverified slices, or may have stopped during its check. If several members check a body, one hashes it and the others wait.
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::checksums::SliceSum;
 use crate::request::WARMING;
 use crate::request::mirrored::DIGEST_HEADER;
 use crate::request::stripe::StripeRole;
+use crate::shared::transfer::seam::RangeSeam;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
 use crate::upstream::OriginError;
@@ -46,6 +48,8 @@ const PEER_CHECK_TIMEOUT: Duration = Duration::from_mins(10);
 pub(super) struct ReaderCheck {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
+    /// The offset at which the reader began.
+    start: u64,
     /// The digest and checksums so far. Set only for a reader that hashes the whole body.
     sums: Option<BackgroundHasher<BodySums>>,
     /// The body's count of failed digest checks when the reader began. An increase means that the reader may have sent corrupt bytes.
@@ -75,16 +79,23 @@ struct CheckTask {
 
 impl ReaderCheck {
     /// Registers a reader with the body's digest check. Returns `None` if the body has no expected digest.
-    pub(super) fn new(source: &Arc<StripeSource>, is_whole: bool) -> Option<Self> {
+    pub(super) fn new(source: &Arc<StripeSource>, range: &Range<u64>) -> Option<Self> {
+        let is_whole = *range == (0..source.stripes.len);
         let sums = Some(BodySums::background_hasher(source)?).filter(|_| is_whole);
         let OriginFallback { request, head, .. } = &source.fallback;
         let version = (head.headers().get(DIGEST_HEADER), source.stripes.slice_len);
         let progress = source.cache.checks.get_or_create(request.key(), &version);
-        progress.send_modify(|state| state.whole_readers += usize::from(is_whole));
+        progress.send_modify(|state| {
+            if state.whole_readers == 0 {
+                state.seam = RangeSeam::default();
+            }
+            state.whole_readers += usize::from(is_whole);
+        });
         let failures = progress.borrow().failures;
         Some(Self {
             source: source.clone(),
             progress,
+            start: range.start,
             sums,
             failures,
             has_hashed: false,
@@ -104,9 +115,20 @@ impl ReaderCheck {
         Some(read)
     }
 
-    pub(super) async fn update(&mut self, bytes: &Bytes) -> Result<(), OriginError> {
+    /// Hashes the `bytes` at `offset`. Call it before sending them, because it waits for the verdict at the [`RangeSeam`].
+    pub(super) async fn update(&mut self, offset: u64, bytes: &Bytes) -> Result<(), OriginError> {
         let Some(sums) = &mut self.sums else { return Ok(()) };
-        sums.update(bytes.clone()).await.map_err(OriginError::broken)
+        sums.update(bytes.clone()).await.map_err(OriginError::broken)?;
+        let seam = self.progress.borrow().seam;
+        let sent = 0..offset + bytes.len() as u64;
+        if seam.is_reached_by(offset, bytes.len())
+            && sent.end < self.source.stripes.len
+            && let Some(mut first_part) = Self::new(&self.source, &sent)
+        {
+            first_part.failures = self.failures;
+            Box::pin(first_part.finish()).await?;
+        }
+        Ok(())
     }
 
     /// Tells the other members that a slice did not match its verified checksum. Also schedules a check, because a stored copy may be
@@ -136,6 +158,7 @@ impl ReaderCheck {
         let may_complete = self.demands_check
             || self.source.has_fetched.load(Relaxed)
             || progress.borrow().expects_verdict();
+        self.progress.send_modify(|state| state.seam.note_range(self.start));
         // The missing slice may have arrived since the last survey.
         self.progress.send_if_modified(CheckProgress::end_pause);
         drop(self);

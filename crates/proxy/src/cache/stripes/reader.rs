@@ -115,7 +115,7 @@ impl StripeReader {
         });
         let needs_check = is_whole || !request.needs_verified && !request.precedes_whole;
         Self {
-            check: needs_check.then(|| ReaderCheck::new(&source, is_whole)).flatten(),
+            check: needs_check.then(|| ReaderCheck::new(&source, &range)).flatten(),
             source,
             verified: None,
             rest: range,
@@ -178,6 +178,7 @@ impl StripeReader {
     }
 
     async fn accept(&mut self, mut bytes: Bytes) -> Result<Bytes, ProxyError> {
+        let offset = self.rest.start;
         self.rest.start += bytes.len() as u64;
         self.breaks = 0;
         if let Some(check) = &mut self.check {
@@ -187,7 +188,7 @@ impl StripeReader {
                 };
                 bytes = new;
             }
-            check.update(&bytes).await?;
+            check.update(offset, &bytes).await?;
         }
         // A verified read has compared all its slices, so no verdict on other copies concerns it.
         if let Some(check) = self.check.take_if(|_| self.rest.is_empty())

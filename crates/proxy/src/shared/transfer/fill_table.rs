@@ -12,6 +12,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
 use super::schedule::{SliceSchedule, SliceState};
+use super::seam::RangeSeam;
 use super::shared_body::SharedBody;
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
@@ -54,6 +55,7 @@ pub(crate) struct FillState {
     pub(crate) check: DigestCheck,
     /// True if a slice was downloaded again after it was hashed. The digest result then does not cover the stored slices.
     pub(crate) has_unhashed_slice: bool,
+    pub(crate) seam: RangeSeam,
 }
 
 /// A slice that is being downloaded, or was downloaded recently.
@@ -83,6 +85,12 @@ pub(crate) enum DigestCheck {
     Wrong,
     /// The check was abandoned, because a slice could not be fetched or read.
     GivenUp,
+}
+
+impl DigestCheck {
+    pub(crate) fn is_over(self) -> bool {
+        !matches!(self, Self::NotBegun | Self::At(_))
+    }
 }
 
 impl FillState {

@@ -5,5 +5,6 @@ pub(crate) mod purge_mark;
 pub(crate) mod range_ledger;
 pub(crate) mod range_ledgers;
 pub(crate) mod schedule;
+pub(crate) mod seam;
 pub(crate) mod shared_body;
 pub(crate) mod stripe_checks;

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::seam::RangeSeam;
 use crate::bounded_table::BoundedTable;
 
 /// The digest check state of about 1,024 recently read striped bodies (bodies spread across members). Each body has two entries, by key and
@@ -18,6 +19,8 @@ pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 
 pub(crate) struct CheckProgress {
     /// The number of readers that are hashing the whole body as they send it.
     pub(crate) whole_readers: usize,
+    /// Covers the ranges that have ended since `whole_readers` was last zero.
+    pub(crate) seam: RangeSeam,
     /// The number of digest checks requested so far.
     pub(crate) asked: u64,
     /// The number of requested digest checks that finished checks have covered.

@@ -424,3 +424,38 @@ fn the_last_range_waits_for_the_digest_beside_an_unread_whole_response() {
         });
     }
 }
+
+/// Like aria2c, takes the first slice from a request without a range, and the others from a range. The first slice arrives last.
+fn read_first_part_last(members: u64) {
+    let seam = usize::try_from(SHORT_SLICE).expect("an offset");
+    for fault in [Fault::Never, Fault::Always] {
+        Site::run(members, SHORT_SLICE, async |site| {
+            *site.fault.lock() = fault;
+            site.pauses_at.send_replace(Some(seam - 1));
+            let mut whole = site.get(0, None, false).await;
+            assert_eq!(whole.status(), StatusCode::OK);
+            let rest = site.get(0, Some(&(seam..LEN)), false).await.collect().await;
+            assert_eq!(rest.expect("no verdict yet").to_bytes().len(), LEN - seam);
+            site.pauses_at.send_replace(None);
+            let mut got = Vec::new();
+            while let Some(Ok(frame)) = whole.frame().await {
+                got.extend_from_slice(frame.data_ref().expect("bytes"));
+            }
+            if fault == Fault::Never {
+                assert!(got == site.file);
+            } else {
+                assert!(got.len() < seam, "the client has all parts of a wrong file");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_first_part_that_arrives_last_waits_for_the_digest() {
+    read_first_part_last(1);
+}
+
+#[test]
+fn a_striped_first_part_that_arrives_last_waits_for_the_digest() {
+    read_first_part_last(3);
+}

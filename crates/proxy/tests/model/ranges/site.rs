@@ -61,6 +61,8 @@ pub(super) struct Site {
     pub(super) fault: Mutex<Fault>,
     /// The hub stalls before the file's last byte, and breaks off once this is cleared.
     pub(super) withholds_end: watch::Sender<bool>,
+    /// The hub stalls before the byte at this offset, and goes on once this is cleared.
+    pub(super) pauses_at: watch::Sender<Option<usize>>,
     /// The calls about ledgers between these members and the others get lost.
     pub(super) cut_off: Mutex<Vec<u64>>,
     /// Whether the members that are cut off know it.
@@ -125,6 +127,7 @@ impl Site {
             file,
             fault: Mutex::new(Fault::Never),
             withholds_end: watch::Sender::new(false),
+            pauses_at: watch::Sender::new(None),
             cut_off: Mutex::default(),
             is_cut_known: Mutex::default(),
             lost_calls: watch::Sender::new(0),
@@ -243,6 +246,8 @@ impl Site {
         }
         let mut body = Bytes::from(body);
         let mut withholds = self.withholds_end.subscribe();
+        let mut pauses = self.pauses_at.subscribe();
+        let pause_offset = *pauses.borrow();
         let body = if bytes.end == LEN && *withholds.borrow() {
             body.truncate(body.len() - 1);
             let cut = async move {
@@ -250,6 +255,13 @@ impl Site {
                 Err(ProxyError::NotStored)
             };
             StreamBody::new(once(ready(Ok(Frame::data(body)))).chain(once(cut))).boxed_unsync()
+        } else if let Some(offset) = pause_offset.filter(|offset| bytes.contains(offset)) {
+            let first = body.split_to(offset - bytes.start);
+            let rest = async move {
+                drop(pauses.changed().await);
+                Ok::<_, ProxyError>(Frame::data(body))
+            };
+            StreamBody::new(once(ready(Ok(Frame::data(first)))).chain(once(rest))).boxed_unsync()
         } else {
             Full::new(body).map_err(|never| match never {}).boxed_unsync()
         };
