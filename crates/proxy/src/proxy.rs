@@ -391,24 +391,26 @@ impl Proxy {
     /// Only a revocation awaits anything. Dropping the future leaves the revocation half done.
     pub fn answer_member(&self, call: ProxyCall) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
-            match call {
+            let answer = match call {
                 ProxyCall::Stripes => {
                     let store = &self.cache.store;
                     let room_bytes = store.largest_possible();
-                    Some(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
+                    Ok(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
                 }
-                ProxyCall::Certificate => None,
-                ProxyCall::Revoke(keys) => {
-                    let keys =
-                        serde_json::from_value(keys).ok_or_log("a revocation is malformed")?;
-                    self.cache.revoke_here(&keys).await;
-                    Some(Value::Null)
-                }
+                ProxyCall::Certificate => return None,
+                ProxyCall::Revoke(keys) => match serde_json::from_value(keys) {
+                    Ok(keys) => {
+                        self.cache.revoke_here(&keys).await;
+                        Ok(Value::Null)
+                    }
+                    Err(error) => Err(error),
+                },
                 ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),
                 ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(sums),
                 ProxyCall::Index(note) => self.mirrors.versions.answer_member(note),
                 ProxyCall::XetLedger(page) => self.xet.answer_member(page),
-            }
+            };
+            answer.ok_or_log("a member's call is malformed")
         })
     }
 

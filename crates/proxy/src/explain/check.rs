@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::owner;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
 use crate::request::mirrored::{MirrorStep, parse_header};
@@ -171,7 +172,9 @@ impl StoredVisit {
         let origins = &self.mirrors.origins;
         let members = origins.members_for(request)?;
         let member = Some(members.owner_name(request.placement_key())?);
-        let report = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT)).await?;
+        let report = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT))
+            .await
+            .ok_or_log("the owner does not check a response")?;
         // A member of an earlier version cannot tell, and its own `Cache-Status` has to do.
         let Some(CheckReport { stored, caches, is_kept, .. }) = report else {
             return Some(CheckedResponse::default());

@@ -18,6 +18,7 @@ pub use self::owner::QUESTION;
 use crate::body::service::BodyService;
 use crate::cache::decision::LookupDecision;
 use crate::cache::lookup::LookupCandidate;
+use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::origin::outages::are_all_failing;
 use crate::reason::Reason;
@@ -62,7 +63,9 @@ impl<'a> RequestExplainer<'a> {
         };
         let remote: Option<RequestFinding> = match local.stored {
             Some(_) => None,
-            None => owner::ask(&self.bodies.origins, members, request, owner::EXPLAIN).await,
+            None => owner::ask(&self.bodies.origins, members, request, owner::EXPLAIN)
+                .await
+                .ok_or_log("the owner does not explain a request"),
         };
         let owner = Some(OwnerFacts { name, has_answered: remote.is_some() });
         match remote {

@@ -6,11 +6,11 @@ use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::logged::LoggedResult as _;
+use crate::origin::error::MemberError;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
-use crate::upstream::no_body;
+use crate::upstream::{OriginError, no_body};
 
 /// The header name and value with which a member requests a [`RequestFinding`](super::RequestFinding) from another member.
 ///
@@ -21,15 +21,17 @@ const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
 /// Asks the member that owns the response to explain or check `request`, and parses the JSON reply.
 ///
-/// Returns `None` if the owner does not respond within `limit` or requires a token. If the owner does not support the command `kind`, the
+/// Fails if the owner does not respond within `limit` or requires a token. If the owner does not support the command `kind`, the
 /// reply is parsed as `null`.
 pub(super) async fn ask<T: DeserializeOwned>(
     origins: &OriginService,
     members: &Peers,
     request: &ProxyRequest,
     (kind, limit): (&'static str, Duration),
-) -> Option<T> {
-    let (owner, way) = members.owner(request.placement_key(), &request.route.settings)?;
+) -> Result<T, MemberError> {
+    let (owner, way) = members
+        .owner(request.placement_key(), &request.route.settings)
+        .ok_or(MemberError::NoMember)?;
     let mut question = request.to_member(&request.to_origin(
         Method::OPTIONS,
         request.forwarded_headers(),
@@ -40,17 +42,19 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let client = origins.client_for(request).another();
     let client = members.authenticate_to(&client, owner, question.headers_mut());
     let answer = async {
-        let response = client.send(&way, question).await.ok_or_log("the owner cannot be asked")?;
+        let response = client.send(&way, question).await?;
         if response.status() == StatusCode::NO_CONTENT {
-            return serde_json::from_str("null").ok();
+            return Ok(serde_json::from_str("null")?);
         }
-        let body = (response.status() == StatusCode::OK).then(|| response.into_body())?;
-        let bytes = Limited::new(body, MAX_ANSWER_BYTES)
+        if response.status() != StatusCode::OK {
+            return Err(MemberError::Status(response.status()));
+        }
+        let bytes = Limited::new(response.into_body(), MAX_ANSWER_BYTES)
             .collect()
             .await
-            .ok_or_log("the owner's answer cannot be read")?
+            .map_err(OriginError::Broken)?
             .to_bytes();
-        serde_json::from_slice(&bytes).ok_or_log("the owner's answer is malformed")
+        Ok(serde_json::from_slice(&bytes)?)
     };
-    timeout(limit, answer).await.ok_or_log("the owner does not answer")?
+    timeout(limit, answer).await.map_err(|_| MemberError::Unanswered)?
 }

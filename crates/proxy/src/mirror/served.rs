@@ -217,10 +217,10 @@ impl VersionTables {
         &self.family_changes.0[usize::try_from(place).unwrap_or_default()]
     }
 
-    /// Handles another member's notification that it has served an index ([`ProxyCall::Index`]). Returns `None` if `note` cannot be parsed.
-    pub(crate) fn answer_member(&self, note: Value) -> Option<Value> {
-        self.apply(&serde_json::from_value(note).ok()?);
-        Some(Value::Null)
+    /// Handles another member's notification that it has served an index ([`ProxyCall::Index`]). Fails if `note` cannot be parsed.
+    pub(crate) fn answer_member(&self, note: Value) -> serde_json::Result<Value> {
+        self.apply(&serde_json::from_value(note)?);
+        Ok(Value::Null)
     }
 
     /// Records a served index in this node's tables, and returns its [`ServedIndex::id`] and tracking state. Returns `None` if the index

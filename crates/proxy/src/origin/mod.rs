@@ -1,4 +1,5 @@
 //! Sends requests upstream: to the route's origin servers, to a request-specific origin such as a mirror's, or to another member.
+pub(crate) mod error;
 pub(crate) mod membership;
 pub(crate) mod outages;
 pub(crate) mod peers;

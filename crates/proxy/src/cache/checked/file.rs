@@ -50,11 +50,10 @@ pub(super) struct CheckedFile {
 struct SettlingTask(CheckedFile);
 
 impl HttpCache {
-    /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state. `None` if `sent` is
+    /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state. Fails if `sent` is
     /// malformed.
-    pub(crate) fn merge_range_sums(&self, sent: Value) -> Option<Value> {
-        let (name, news, sums): (LedgerName, LedgerNews, BlockSums) =
-            serde_json::from_value(sent).ok_or_log("a member's block checksums are malformed")?;
+    pub(crate) fn merge_range_sums(&self, sent: Value) -> serde_json::Result<Value> {
+        let (name, news, sums): (LedgerName, LedgerNews, BlockSums) = serde_json::from_value(sent)?;
         let now = Instant::now();
         let ledger = self.range_ledgers.get_or_create(name, now);
         ledger.send_modify(|ledger| {
@@ -62,7 +61,7 @@ impl HttpCache {
             ledger.record_sums(&sums, now);
         });
         self.range_ledgers.save(name, &ledger, &sums);
-        serde_json::to_value(ledger.borrow().news(now)).ok()
+        serde_json::to_value(ledger.borrow().news(now))
     }
 }
 

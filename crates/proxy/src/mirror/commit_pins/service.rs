@@ -20,6 +20,7 @@ use super::commit::Commit;
 use super::table::{LIFETIME_MS, PinName, PinTable, RENEWAL_MS};
 use crate::clock;
 use crate::logged::LoggedResult as _;
+use crate::origin::error::MemberError;
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::Peers;
 use crate::store::journal_file::JournalFile;
@@ -110,7 +111,8 @@ impl CommitPins {
         holdings.sort_by_key(|holding| holding.rank);
         for holding in holdings {
             let Some(member) = holding.member else { break };
-            if let Some(decision) = self.ask(member, name, Some(commit)).await {
+            let answer = self.ask(member, name, Some(commit)).await;
+            if let Some(decision) = answer.ok_or_log("a member does not decide on a commit") {
                 return decision.commit.ok_or(PinError::Full);
             }
         }
@@ -155,11 +157,10 @@ impl CommitPins {
             .get_or_init(|| JournalFile::open(path, Duration::from_millis(LIFETIME_MS), replay));
     }
 
-    /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit. Returns `None` if `call` is malformed.
-    pub(crate) fn answer_member(&self, call: Value) -> Option<Value> {
-        let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call)
-            .ok_or_log("a member's call for a pinned commit is malformed")?;
-        serde_json::to_value(self.get_or_pin_locally(&name, offered.as_ref())).ok()
+    /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit. Fails if `call` is malformed.
+    pub(crate) fn answer_member(&self, call: Value) -> serde_json::Result<Value> {
+        let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call)?;
+        serde_json::to_value(self.get_or_pin_locally(&name, offered.as_ref()))
     }
 
     /// Whether the members that sent these replies form a quorum. Always true outside a cluster.
@@ -188,12 +189,17 @@ impl CommitPins {
         Holding { rank: self.rank, commit, member: None }
     }
 
-    async fn ask(&self, member: u64, name: &PinName, offered: Option<&Commit>) -> Option<Holding> {
+    async fn ask(
+        &self,
+        member: u64,
+        name: &PinName,
+        offered: Option<&Commit>,
+    ) -> Result<Holding, MemberError> {
         let call = ProxyCall::CommitPin(json!([name, offered]));
-        let answer = self.members.as_ref()?.call_member(member, call).await?;
-        let holding: Holding =
-            serde_json::from_value(answer).ok_or_log("a member's pinned commit is malformed")?;
-        Some(Holding { member: Some(member), ..holding })
+        let members = self.members.as_ref().ok_or(MemberError::NoMember)?;
+        let answer = members.call_member(member, call).await.ok_or(MemberError::Unanswered)?;
+        let holding: Holding = serde_json::from_value(answer)?;
+        Ok(Holding { member: Some(member), ..holding })
     }
 
     /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `offered`. Returns the
@@ -202,7 +208,11 @@ impl CommitPins {
         let others = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
         let asking = join_all(others.into_iter().map(|member| self.ask(member, name, offered)));
         let answers = asking.await;
-        answers.into_iter().flatten().chain([self.get_or_pin_locally(name, offered)]).collect()
+        answers
+            .into_iter()
+            .filter_map(|answer| answer.ok_or_log("a member does not name its pinned commit"))
+            .chain([self.get_or_pin_locally(name, offered)])
+            .collect()
     }
 
     /// The current time in Unix milliseconds, unaffected by system clock changes since startup.

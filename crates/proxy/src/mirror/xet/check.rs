@@ -30,6 +30,7 @@ use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::keys::hash;
+use crate::origin::error::MemberError;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::store::ledger_files::WRITE_TIMEOUT;
@@ -238,7 +239,11 @@ impl FileCheck {
             self.bodies.origins.members.as_ref().is_some_and(Peers::has_unreachable_member);
         let others = self.other_members();
         let calls: Vec<_> = others.iter().map(|id| self.sync_with_member(*id)).collect();
-        let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        let answers: Vec<_> = join_all(calls)
+            .await
+            .into_iter()
+            .filter_map(|answer| answer.ok_or_log("Xet checksums are not exchanged with a member"))
+            .collect();
         let is_complete = !lacks_member && answers.len() == others.len();
         if is_complete {
             self.state.send_if_modified(|state| state.ledger.reactivate_ids(&others, &answers));
@@ -247,23 +252,25 @@ impl FileCheck {
         is_complete
     }
 
-    /// Exchanges checksums with `member` until both sides agree. Returns the member's last message, or `None` if the exchange fails.
-    async fn sync_with_member(&self, member: u64) -> Option<LedgerPage> {
-        let members = self.bodies.origins.members.as_ref()?;
+    /// Exchanges checksums with `member` until both sides agree. Returns the member's last message.
+    async fn sync_with_member(&self, member: u64) -> Result<LedgerPage, MemberError> {
+        let members = self.bodies.origins.members.as_ref().ok_or(MemberError::NoMember)?;
         let mut last = None;
         for _ in 0..MAX_SYNC_CALLS {
             let sent = self.state.borrow().ledger.next_page(last.as_ref());
-            let page = serde_json::to_value((&self.name, self.layout.file_bytes(), &sent)).ok()?;
-            let answer = members.call_member(member, ProxyCall::XetLedger(page)).await?;
-            let answer: LedgerPage = serde_json::from_value(answer)
-                .ok_or_log("a member's Xet checksums are malformed")?;
+            let page = serde_json::to_value((&self.name, self.layout.file_bytes(), &sent))?;
+            let answer = members
+                .call_member(member, ProxyCall::XetLedger(page))
+                .await
+                .ok_or(MemberError::Unanswered)?;
+            let answer: LedgerPage = serde_json::from_value(answer)?;
             self.state.send_modify(|state| state.ledger.merge(&answer));
             if self.state.borrow().ledger.is_synced(&sent, &answer) {
-                return Some(answer);
+                return Ok(answer);
             }
             last = Some(answer);
         }
-        None
+        Err(MemberError::NotSynced)
     }
 
     fn other_members(&self) -> Vec<u64> {

@@ -8,6 +8,7 @@ use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, RA
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
 use parking_lot::Mutex;
+use serde::de::Error as _;
 use serde_json::json;
 use straightway_caching::Forward;
 use straightway_caching::range::{Decision, decide};
@@ -23,7 +24,6 @@ use crate::bounded_table::BoundedTable;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
-use crate::logged::LoggedResult as _;
 use crate::mirror::keys::hash;
 use crate::mirror::service::MirrorService;
 use crate::ranges::content_range;
@@ -99,12 +99,15 @@ impl XetService {
     }
 
     /// Merges the Xet checksums that another member sent in a [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger), and returns this
-    /// member's reply. Returns `None` if `sent` is malformed.
-    pub(crate) fn answer_member(&self, sent: serde_json::Value) -> Option<serde_json::Value> {
-        let (name, len, page) =
-            serde_json::from_value(sent).ok_or_log("a member's Xet checksums are malformed")?;
-        serde_json::to_value(self.get_or_create_check(name, TermLayout::of(len)?).answer(&page))
-            .ok()
+    /// member's reply. Fails if `sent` is malformed.
+    pub(crate) fn answer_member(
+        &self,
+        sent: serde_json::Value,
+    ) -> serde_json::Result<serde_json::Value> {
+        let (name, len, page) = serde_json::from_value(sent)?;
+        let layout = TermLayout::of(len)
+            .ok_or_else(|| serde_json::Error::custom("no Xet file has this length"))?;
+        serde_json::to_value(self.get_or_create_check(name, layout).answer(&page))
     }
 
     pub(crate) fn answer<'a>(

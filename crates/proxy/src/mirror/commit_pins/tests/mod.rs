@@ -128,7 +128,7 @@ impl Membership for MemberView {
             if member == MEMBERS || cut_off == Some(self.id) || cut_off == Some(member) {
                 return None;
             }
-            let answer = self.network.member(member).answer_member(call);
+            let answer = self.network.member(member).answer_member(call).ok();
             self.network.delay(20).await;
             answer
         })
