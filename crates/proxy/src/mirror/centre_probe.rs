@@ -93,13 +93,17 @@ async fn probe(
     credentials: Option<&HeaderValue>,
     is_serving: bool,
 ) -> bool {
-    let Some(mut head) = send_probe(client, route, None).await else { return false };
+    let failure = "the origin does not say whether it is a mirror";
+    let Some(mut head) = send_probe(client, route, None).await.ok_or_log(failure) else {
+        return false;
+    };
     if wants_node_token(head.headers()) {
         let is_admitted = |head: &Response<()>| {
             !matches!(head.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
         };
         // A missing or wrong token must not send a request past the centre.
-        let Some(admitted) = send_probe(client, route, credentials).await.filter(is_admitted)
+        let Some(admitted) =
+            send_probe(client, route, credentials).await.ok_or_log(failure).filter(is_admitted)
         else {
             return true;
         };
@@ -121,13 +125,15 @@ async fn probe(
     route.has_centre()
 }
 
-/// Sends the `HEAD` request that tests whether the origin is a Straightway mirror. Returns `None` on failure or timeout.
+/// Sends the `HEAD` request that tests whether the origin is a Straightway mirror.
 async fn send_probe(
     client: &OriginClient,
     route: &Route,
     credentials: Option<&HeaderValue>,
-) -> Option<Response<()>> {
-    let target = route.target_below(CENTRE_PROBE_PATH)?;
+) -> Result<Response<()>, OriginError> {
+    let target = route
+        .target_below(CENTRE_PROBE_PATH)
+        .ok_or_else(|| OriginError::Unreachable("the route has no URL for the probe".into()))?;
     let mut request = Request::new(no_body());
     *request.method_mut() = Method::HEAD;
     *request.uri_mut() = target.path_and_query.into();
@@ -135,8 +141,8 @@ async fn send_probe(
     request.headers_mut().extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
     let answer = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request))
         .await
-        .ok_or_log("the origin does not say whether it is a mirror")?;
-    Some(answer.ok_or_log("the origin cannot be asked whether it is a mirror")?.map(drop))
+        .map_err(|_| OriginError::TimedOut)?;
+    Ok(answer?.map(drop))
 }
 
 fn parse_centre(head: &Response<()>) -> Option<Centre> {

@@ -89,11 +89,13 @@ pub(crate) async fn answer_batch(
     let for_all = async {
         if authorization.is_some() {
             fetch_and_cache_links(mirrors, request, LinkScope { login: None, ..scope }, &batch)
-                .await;
+                .await
+                .ok_or_log("an anonymous LFS batch has failed at the origin");
         }
     };
     let (answer, ()) = join(fetch_and_cache_links(mirrors, request, scope, &batch), for_all).await;
-    let links = match answer {
+    let answer = answer.ok_or_log("an LFS batch has failed at the origin");
+    let links = match answer.filter(|answer| !is_outage(answer.status())) {
         Some(answer) if !answer.status().is_success() => {
             let mut head = Response::new(());
             *head.status_mut() = answer.status();
@@ -112,13 +114,13 @@ pub(crate) async fn answer_batch(
     Ok(respond(request, StatusCode::OK, text))
 }
 
-/// Sends a Git LFS batch request to the service, and caches the returned download links. Returns `None` if the service fails or times out.
+/// Sends a Git LFS batch request to the service, and caches the returned download links. An outage leaves the cached links alone.
 async fn fetch_and_cache_links(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     scope: LinkScope<'_>,
     batch: &LfsBatch,
-) -> Option<Response<Option<LfsLinks>>> {
+) -> Result<Response<Option<LfsLinks>>, OriginError> {
     let mut fields = select_headers(&request.headers, &["user-agent", "via"]);
     fields.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
     let client = mirrors.origins.client_for(request);
@@ -126,11 +128,11 @@ async fn fetch_and_cache_links(
         Box::pin(send_batch(mirrors, client, scope.route, scope.repository, batch, fields));
     let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking)
         .await
-        .ok_or_log("the origin does not answer an LFS batch")?
-        .ok_or_log("an LFS batch has failed at the origin");
-    let answer = answer.filter(|answer| !is_outage(answer.status()))?;
-    mirrors.lfs_links.update(scope, batch, answer.body().as_ref());
-    Some(answer)
+        .map_err(|_| OriginError::TimedOut)??;
+    if !is_outage(answer.status()) {
+        mirrors.lfs_links.update(scope, batch, answer.body().as_ref());
+    }
+    Ok(answer)
 }
 
 /// Builds a redirect to the known download `link` of the Git LFS object `oid`, without contacting the service.

@@ -139,8 +139,12 @@ impl OriginService {
         async move {
             let (members, outgoing) = asked?;
             let requested = now();
-            let (response, owner) =
-                ask_owner(members, self.client_for(request), request, outgoing).await?;
+            let answer = ask_owner(members, self.client_for(request), request, outgoing).await;
+            let (response, owner) = answer.unwrap_or_else(|error| {
+                let key = &*request.owner_key();
+                tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
+                None
+            })?;
             Some(OriginResponse::new(request, response, requested, Some(owner)))
         }
     }
@@ -267,28 +271,27 @@ fn build_member_request(
     copy
 }
 
-/// Forwards the request to the member that owns its cache key, and returns the response and that member's ID. Returns `None` if this node
-/// must ask the origin itself.
+/// Forwards the request to the member that owns its cache key, and returns the response and that member's ID. Returns `None` if no other
+/// member owns the key, or if its response may have been purged.
 async fn ask_owner(
     members: &Peers,
     client: &OriginClient,
     request: &ProxyRequest,
     mut outgoing: Request<RequestBody>,
-) -> Option<(http::Response<OriginBody>, u64)> {
+) -> Result<Option<(http::Response<OriginBody>, u64)>, OriginError> {
     let key = &*request.owner_key();
-    let (owner, way) = members.owner(key, &request.route.settings)?;
+    let Some((owner, way)) = members.owner(key, &request.route.settings) else { return Ok(None) };
     members.wait_for_connection(owner).await;
     let client = members.authenticate_to(client, owner, outgoing.headers_mut());
     let sent = tokio::select! {
         sent = client.send(&way, outgoing) => sent,
         () = members.wait_for_owner_change(key, owner) => Err(OriginError::TimedOut),
     };
-    let failed = |error: &OriginError| tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
-    let mut response = sent.inspect_err(failed).ok()?;
+    let mut response = sent?;
     if members.may_be_purged(response.headers_mut()) {
         // The owner may have asked the origin for this client, who may then get another client's response.
         request.own_fields.note_cookies(response.headers());
-        return None;
+        return Ok(None);
     }
-    Some((response, owner))
+    Ok(Some((response, owner)))
 }

@@ -59,7 +59,10 @@ impl LastRedirect {
                 }
             };
             drop(last);
-            if let Some(followed) = Box::pin(ask_target(client, route, &target, fields)).await {
+            if let Some(followed) = Box::pin(ask_target(client, route, &target, fields))
+                .await
+                .ok_or_log("the target of the last redirect has failed")
+            {
                 return Ok(followed);
             }
             refused = Some(target);
@@ -113,28 +116,25 @@ impl OriginClient {
     }
 }
 
-/// Sends a range request directly to a remembered redirect target. Returns `None` if the request fails or the status is neither 206 nor
-/// 429.
+/// Sends a range request directly to a remembered redirect target. Fails unless the status is 206 or 429.
 async fn ask_target(
     client: &OriginClient,
     route: &Route,
     target: &RedirectTarget,
     fields: &HeaderMap,
-) -> Option<FollowedResponse> {
+) -> Result<FollowedResponse, OriginError> {
     let mut sent = target.fields.clone();
     let selecting = ["if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
     for name in selecting.map(http::HeaderName::from_static).into_iter().chain([RANGE, IF_RANGE]) {
         sent.remove(&name);
         sent.extend(fields.get(&name).cloned().map(|value| (name, value)));
     }
-    let response = client
-        .send_to(route, &target.url, Method::GET, sent, !target.has_left)
-        .await
-        .ok_or_log("the target of the last redirect has failed")?;
+    let response = client.send_to(route, &target.url, Method::GET, sent, !target.has_left).await?;
+    let status = response.status();
     // A new URL would not be throttled less, but may name a server that is well. A 200 may be a login page.
-    if !matches!(response.status(), StatusCode::PARTIAL_CONTENT | StatusCode::TOO_MANY_REQUESTS) {
+    if !matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::TOO_MANY_REQUESTS) {
         drain(response.into_body()).await;
-        return None;
+        return Err(OriginError::Refused(format!("its status is {status}").into()));
     }
-    Some(target.wrap_response(response))
+    Ok(target.wrap_response(response))
 }
