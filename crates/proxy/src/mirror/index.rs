@@ -10,6 +10,7 @@ use straightway_mirrors::{Entry, Lookup, Preset};
 
 use super::keys;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
@@ -63,7 +64,10 @@ pub(super) async fn find_entry<'a>(
         // After a wrong digest, the stored document may be what is wrong.
         let is_doubted =
             mirrors.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
-        let listed = Box::pin(mirrors.current_entry(request, mirrored, is_doubted)).await;
+        let listed = Box::pin(mirrors.current_entry(request, mirrored, is_doubted))
+            .await
+            .ok_or_log("an index cannot be read")
+            .flatten();
         let mut entry = listed.unwrap_or_default();
         let mut refusal = None;
         if entry.link.is_some() {

@@ -231,7 +231,7 @@ pub(super) async fn read_to_vec(
     limit: usize,
 ) -> Result<Vec<u8>, ReadFailure> {
     if response.head.status() != StatusCode::OK {
-        return Err(ReadFailure::Unavailable);
+        return Err(ReadFailure::Status(response.head.status()));
     }
     let mut bytes = Vec::new();
     read_body(response, limit, |piece| bytes.extend_from_slice(piece)).await?;

@@ -4,13 +4,15 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, VIA};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use thiserror::Error;
 
 use super::fields::{is_outage, stale_seconds};
 use super::keys;
 use super::service::MirrorService;
 use super::steps::StepSource;
 use crate::cache::response::ProxyResponse;
+use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header};
 use crate::route::{LocatedResource, MirrorRouting};
@@ -38,10 +40,20 @@ pub(super) struct NodePath {
 }
 
 /// Why a body was not read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Error)]
 pub(super) enum ReadFailure {
+    #[error("the body is longer than the limit")]
     TooLong,
+    #[error("no usable response is available")]
     Unavailable,
+    #[error("the response has the status {0}")]
+    Status(StatusCode),
+    #[error("the reading takes too long")]
+    TimedOut,
+    #[error("the body cannot be hashed")]
+    Hashing(#[source] std::io::Error),
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
 }
 
 impl OwnReader<'_> {
@@ -171,7 +183,7 @@ pub(super) async fn read_body(
     }
     let (Some(mut body), mut left) = (response.body.into_delivery(), limit) else { return Ok(()) };
     while let Some(bytes) = body.next().await {
-        let bytes = bytes.map_err(|_| ReadFailure::Unavailable)?;
+        let bytes = bytes?;
         left = left.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;
         take(&bytes);
         // A long body must not hold up the thread's other clients.

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::fields::is_outage;
 use super::hot::AnswerBasis;
 use super::keys;
+use super::reader::ReadFailure;
 use super::served::{IndexFinding, IndexNote, ServedIndex, route_and_credentials};
 use super::service::MirrorService;
 use super::steps::StepSource;
@@ -120,15 +121,15 @@ impl MirrorService {
         request: &ProxyRequest,
         mirrored: &MirrorRequest,
         is_doubted: bool,
-    ) -> Option<Entry> {
+    ) -> Result<Option<Entry>, ReadFailure> {
         let located = &mirrored.located;
         let wanted = request.original.path_and_query.path();
-        let listing = located.listing.as_ref()?;
+        let Some(listing) = &located.listing else { return Ok(None) };
         let digest = listing.digest.as_ref().and_then(|digest| digest.parse().ok());
         let link = listing.link_id.as_ref().map(|_| wanted.to_owned());
         let listed = Entry { link, digest, ..Entry::default() };
         let Some(page) = listing.index.as_ref().filter(|_| listed.link.is_none()) else {
-            return Some(listed);
+            return Ok(Some(listed));
         };
         let wanted = &*spelling::path(wanted);
         let search = || request.preset()?.search_in(&page.path, &located.place.path, wanted);
@@ -138,23 +139,27 @@ impl MirrorService {
             let began_ms = now_ms();
             let confirmed = self
                 .fetch_index(request, credentials, page, LifetimeRule::Since(began_ms + 1))
-                .await;
+                .await
+                .ok_or_log("an index cannot be revalidated");
             if let Some((index, search)) = confirmed.zip(search()) {
                 let is_new = index.result.served == Served::Miss;
-                let entry = find_entry(index, search).await.ok_or_log("an index cannot be read")?;
+                let entry = find_entry(index, search).await?;
                 if !is_new {
-                    return entry;
+                    return Ok(entry);
                 }
             }
             // Until the new version is stored, clients would get the former one. This lookup waits for that.
             rule = LifetimeRule::Since(began_ms);
         }
-        let search = search()?;
-        let index = self.fetch_index(request, credentials, page, rule).await;
+        let Some(search) = search() else { return Ok(None) };
+        let index = self
+            .fetch_index(request, credentials, page, rule)
+            .await
+            .ok_or_log("an index cannot be fetched");
         match index {
-            Some(index) => find_entry(index, search).await.ok_or_log("an index cannot be read")?,
+            Some(index) => find_entry(index, search).await,
             // The client's credentials do not go to the host of a file, so the index may be closed to this request.
-            None => Some(listed),
+            None => Ok(Some(listed)),
         }
     }
 
@@ -240,7 +245,8 @@ impl MirrorService {
         let mut newest: Option<Arc<ServedIndex>> = None;
         for family in families {
             for index in self.versions.served_indexes(client, family) {
-                match self.search_index(client, preset, located, &index).await {
+                let finding = self.search_index(client, preset, located, &index).await;
+                match finding.ok_or_log("a served index cannot be searched") {
                     Some(IndexFinding::Listed { digest, query }) => {
                         let listing = self.build_listing(client, located, &index, digest, query);
                         if listing.link_id.is_none()
@@ -304,20 +310,20 @@ impl MirrorService {
         }
     }
 
-    /// Searches one version of an index for the requested file, and caches the result. Returns `None` if the index cannot be read.
+    /// Searches one version of an index for the requested file, and caches the result.
     async fn search_index(
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
         index: &ServedIndex,
-    ) -> Option<IndexFinding> {
+    ) -> Result<IndexFinding, ReadFailure> {
         let wanted = &*spelling::path(client.original.path_and_query.path());
         if let Some((known, _)) = self.versions.findings.get((index.id, wanted)) {
-            return Some(known);
+            return Ok(known);
         }
         let Some(search) = preset.search_in(&index.page.path, &located.place.path, wanted) else {
-            return Some(IndexFinding::Unsearchable);
+            return Ok(IndexFinding::Unsearchable);
         };
         let searching = async {
             let read =
@@ -325,16 +331,16 @@ impl MirrorService {
             let mut stored = read(LifetimeRule::Stored).await?;
             // The version that the client has got may not have been stored, and the finding lasts as long as that version does.
             if self.versions.is_other_version(index, stored.head.headers()) {
-                stored = read(LifetimeRule::Since(index.since_ms))
-                    .await
-                    .filter(|confirmed| confirmed.result.served != Served::Stale)?;
+                stored = read(LifetimeRule::Since(index.since_ms)).await?;
+                if stored.result.served == Served::Stale {
+                    return Err(ReadFailure::Unavailable);
+                }
             }
-            find_entry(stored, search).await.ok_or_log("a stored index cannot be read")
+            find_entry(stored, search).await
         };
-        let finding = match timeout(INDEX_TIMEOUT, searching)
-            .await
-            .ok_or_log("the search of an index takes too long")??
-        {
+        let entry =
+            timeout(INDEX_TIMEOUT, searching).await.map_err(|_| ReadFailure::TimedOut)??;
+        let finding = match entry {
             Some(Entry { link, digest, .. }) => IndexFinding::Listed {
                 digest: digest.map(|digest| digest.to_string()),
                 query: link.and_then(|link| {
@@ -345,7 +351,7 @@ impl MirrorService {
             None => IndexFinding::Unlisted,
         };
         self.versions.findings.insert((index.id, wanted), finding.clone());
-        Some(finding)
+        Ok(finding)
     }
 
     /// Generates a response from a cached document, as `duty` requires: either its checksum, or a copy that states whether clients must log
@@ -376,8 +382,10 @@ impl MirrorService {
             }
             NodeDuty::StateLogin | NodeDuty::RenewMembers => return None,
         };
-        let mut response = self.fetch_index(client, credentials, &page, rule).await?;
-        let document = collect(std::mem::replace(&mut response.body, ProxyBody::Empty)).await?;
+        let fetched = self.fetch_index(client, credentials, &page, rule).await;
+        let mut response = fetched.ok_or_log("a document cannot be fetched")?;
+        let body = std::mem::replace(&mut response.body, ProxyBody::Empty);
+        let document = collect(body).await.ok_or_log("a document cannot be read")?;
         let fields = response.head.headers_mut();
         let text = if duty == NodeDuty::ComputeChecksum {
             fields.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
@@ -428,9 +436,10 @@ impl MirrorService {
     ) -> Option<Vec<String>> {
         let index = self
             .fetch_index(client, route_and_credentials(client).1, page, LifetimeRule::Stored)
-            .await?;
-        let members: Arc<[IndexMember]> =
-            preset.members(&page.path, &collect(index.body).await?).into();
+            .await
+            .ok_or_log("a new index cannot be opened")?;
+        let document = collect(index.body).await.ok_or_log("a new index cannot be read")?;
+        let members: Arc<[IndexMember]> = preset.members(&page.path, &document).into();
         let key = (route_and_credentials(client), &page.path);
         let former = self.versions.members.get(key).map(|(former, _)| former).unwrap_or_default();
         self.versions.members.insert(key, members.clone());
@@ -481,21 +490,26 @@ impl MirrorService {
         })
     }
 
-    /// Fetches an index through the mirror with `credentials`. Returns `None` unless the status is 200.
+    /// Fetches an index through the mirror with `credentials`. Fails unless the status is 200.
     async fn fetch_index(
         self: &Arc<Self>,
         client: &ProxyRequest,
         credentials: Option<&HeaderValue>,
         page: &IndexPage,
         rule: LifetimeRule,
-    ) -> Option<ProxyResponse> {
-        let (request, mut located) = page_request(client, credentials, page)?;
+    ) -> Result<ProxyResponse, ReadFailure> {
+        let (request, mut located) =
+            page_request(client, credentials, page).ok_or(ReadFailure::Unavailable)?;
         located.set_listing(FileListing { rule, ..FileListing::default() });
-        let visit = self.visit(&request, client.preset()?, *located, StepSource::Cache);
-        let mut index = Box::pin(visit).await.ok()?;
+        let preset = client.preset().ok_or(ReadFailure::Unavailable)?;
+        let visit = self.visit(&request, preset, *located, StepSource::Cache);
+        let mut index = Box::pin(visit).await?;
         // What is made from it depends on the index that the client has got.
         AnswerBasis::prevent_reuse(&mut index);
-        (index.head.status() == StatusCode::OK).then_some(index)
+        match index.head.status() {
+            StatusCode::OK => Ok(index),
+            status => Err(ReadFailure::Status(status)),
+        }
     }
 }
 
@@ -549,7 +563,7 @@ fn internal_request(
 async fn find_entry(
     index: ProxyResponse,
     mut search: Box<dyn Search>,
-) -> Result<Option<Entry>, ProxyError> {
+) -> Result<Option<Entry>, ReadFailure> {
     if let Some(mut body) = index.body.into_delivery() {
         while let Some(bytes) = body.next().await {
             search.feed(&bytes?);
@@ -560,14 +574,17 @@ async fn find_entry(
     Ok(search.finish(&mut entry).then_some(entry))
 }
 
-async fn collect(body: ProxyBody) -> Option<Vec<u8>> {
-    let mut body = body.into_delivery()?;
+async fn collect(body: ProxyBody) -> Result<Vec<u8>, ReadFailure> {
+    let mut body = body.into_delivery().ok_or(ReadFailure::Unavailable)?;
     let mut all = Vec::new();
     while let Some(bytes) = body.next().await {
-        let bytes = bytes.ok().filter(|bytes| all.len() + bytes.len() <= MAX_INDEX_BYTES)?;
+        let bytes = bytes?;
+        if all.len() + bytes.len() > MAX_INDEX_BYTES {
+            return Err(ReadFailure::TooLong);
+        }
         all.extend_from_slice(&bytes);
     }
-    Some(all)
+    Ok(all)
 }
 
 /// Returns the first 16 bytes of the SHA-256 of the percent-decoded `text`.

@@ -13,7 +13,7 @@ use straightway_mirrors::{Class, Form, HubRequest};
 use super::{Lesson, MAX_PREFETCH_BYTES, path_of};
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
-use crate::mirror::reader::NodePath;
+use crate::mirror::reader::{NodePath, ReadFailure};
 use crate::reason::served::Served;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
@@ -80,13 +80,16 @@ impl Lesson {
         if matches!(step, MirrorStep::Name) || !is_same && !may_be_login_page {
             return is_same;
         }
-        let bytes = digest_of(response).await;
+        let bytes = digest_of(response).await.ok_or_log("an anonymous response cannot be read");
         if !may_be_login_page {
             return bytes.is_some();
         }
         // Only its bytes tell an index from a login page, which other users must not get in place of theirs in an outage.
         let is_index = match self.reader().get_stored(path, MirrorStep::Whole).await {
-            Some(response) => bytes.is_some() && digest_of(response).await == bytes,
+            Some(response) => {
+                bytes.is_some()
+                    && digest_of(response).await.ok_or_log("a stored page cannot be read") == bytes
+            }
             None => false,
         };
         if !is_index && !was_stored {
@@ -106,19 +109,19 @@ impl Lesson {
     }
 }
 
-/// Reads the response body and returns its SHA-256. Returns `None` on a read error, or if the body exceeds `MAX_PREFETCH_BYTES`.
-async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
+/// Reads the response body and returns its SHA-256. Fails if the body exceeds `MAX_PREFETCH_BYTES`.
+async fn digest_of(response: ProxyResponse) -> Result<[u8; 32], ReadFailure> {
     let mut hasher = BackgroundHasher::new(Sha256::new(), |sha, bytes| sha.update(bytes));
     let mut body = response.body.into_delivery();
     let mut left = MAX_PREFETCH_BYTES;
     if parse_header(response.head.headers(), &CONTENT_LENGTH) > Some(left) {
-        return None;
+        return Err(ReadFailure::TooLong);
     }
     while let Some(body) = &mut body
-        && let Some(bytes) = body.next().await.transpose().ok_or_log("a body cannot be read")?
+        && let Some(bytes) = body.next().await.transpose()?
     {
-        left = left.checked_sub(bytes.len())?;
-        hasher.update(bytes).await.ok_or_log("a body cannot be hashed")?;
+        left = left.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;
+        hasher.update(bytes).await.map_err(ReadFailure::Hashing)?;
     }
-    Some(hasher.finish().await.ok_or_log("a body cannot be hashed")?.finalize().into())
+    Ok(hasher.finish().await.map_err(ReadFailure::Hashing)?.finalize().into())
 }

@@ -24,6 +24,7 @@ use tokio::task::spawn_blocking;
 use super::MirrorVisit;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
+use crate::logged::LoggedResult as _;
 use crate::mirror::lists::read_to_vec;
 use crate::mirror::reader::NodePath;
 use crate::mirror::recent::ReusePolicy;
@@ -88,8 +89,9 @@ impl MirrorVisit<'_> {
             Some(stored) => stored,
         };
         let making = Box::pin(async {
-            let mut page =
-                self.parse_page(page, read_to_vec(sent, MAX_PAGE_BYTES).await.ok()?).await?;
+            let bytes =
+                read_to_vec(sent, MAX_PAGE_BYTES).await.ok_or_log("a page cannot be read")?;
+            let mut page = self.parse_page(page, bytes).await?;
             let added = self.add_records(&mut page, &records, kept, PageEdit::Complete).await;
             if !added.is_changed {
                 whole.insert(&key, added.has_each_file);
@@ -173,7 +175,7 @@ impl MirrorVisit<'_> {
                 None => visit.stored_elsewhere().await?,
                 Some(stored) => stored,
             };
-        read_to_vec(stored, MAX_PAGE_BYTES).await.ok()
+        read_to_vec(stored, MAX_PAGE_BYTES).await.ok_or_log("a stored page cannot be read")
     }
 
     /// Reads the npm package document, with relative links, that older releases stored on import before artifact records existed.
@@ -185,7 +187,7 @@ impl MirrorVisit<'_> {
         let resource = Resource { form: Form::Document(None), ..full.located.resource.clone() };
         let located = Arc::new(LocatedResource { resource, ..(*full.located).clone() });
         let stored = reader.get_stored(&NodePath { located, ..full }, MirrorStep::Whole).await?;
-        read_to_vec(stored, MAX_PAGE_BYTES).await.ok()
+        read_to_vec(stored, MAX_PAGE_BYTES).await.ok_or_log("an imported page cannot be read")
     }
 
     /// Adds the files of the records in `added` to `page`, if they are cached and this client may read them.

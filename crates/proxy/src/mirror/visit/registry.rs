@@ -9,6 +9,7 @@ use super::MirrorVisit;
 use super::known::to_stale_response;
 use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
+use crate::logged::LoggedResult as _;
 use crate::mirror::lists::read_to_vec;
 use crate::mirror::recorded::RecordReader;
 use crate::request::mirrored::{BodyName, DIGEST_HEADER, MirrorStep, parse_header};
@@ -103,7 +104,7 @@ impl MirrorVisit<'_> {
             MAX_LIST_BYTES,
         )
         .await
-        .ok()
+        .ok_or_log("a stored list cannot be read")
     }
 }
 
@@ -118,5 +119,5 @@ async fn read_manifest(records: &RecordReader<'_>, reference: &str) -> Option<Ve
     let step = MirrorStep::Body(BodyName::from_headers(named.headers())?);
     let body =
         reader.get_stored(&path, step).await.filter(|body| grants_access(&named, &body.head))?;
-    read_to_vec(body, MAX_LIST_BYTES).await.ok()
+    read_to_vec(body, MAX_LIST_BYTES).await.ok_or_log("a stored manifest cannot be read")
 }
