@@ -4,13 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use straightway_cache::Purge;
+use straightway_cache::{CacheError, Purge};
 use straightway_caching::Timestamp;
 use straightway_mirrors::Hasher;
 use tokio::time::timeout;
 
 use crate::bounded_table::BoundedTable;
-use crate::logged::LoggedResult as _;
 use crate::origin::service::OriginService;
 use crate::reason::refusals::RefusalTable;
 use crate::reason::too_large::TooLarge;
@@ -189,29 +188,22 @@ impl BodyService {
     }
 
     /// Locks the request's key, unless a successful response was stored under it since the caller's lookup. This stops a slow fetch from
-    /// overwriting a newer kept (eviction-protected) response. `seen` is the receive time of the response that the lookup found. Also
-    /// returns `None` if the disk fails or times out.
+    /// overwriting a newer kept (eviction-protected) response. `seen` is the receive time of the response that the lookup found.
     pub(crate) async fn lock_unless_superseded(
         &self,
         request: &ProxyRequest,
         seen: Option<Timestamp>,
-    ) -> Option<KeyTurn> {
+    ) -> Result<Option<KeyTurn>, CacheError> {
         let turn = timeout(DISK_TIMEOUT, self.store.lock_key(request.key()))
             .await
-            .ok_or_log("an earlier write of the same key does not end")?;
-        let found = self
-            .store
-            .uncounted()
-            .find(request)
-            .await
-            .ok_or_log("the response to be replaced cannot be read")?
-            .entry;
+            .map_err(|_| CacheError::Stalled)?;
+        let found = self.store.uncounted().find(request).await?.entry;
         let is_overtaken = found.is_some_and(|entry| {
             entry.supersedes(seen)
                 && request.compare_with_index(&entry.head) != Some(IndexStanding::Replaced)
                 && !self.fills.is_unjoinable_for(request, entry.slices)
         });
-        (!is_overtaken).then_some(turn)
+        Ok((!is_overtaken).then_some(turn))
     }
 
     /// The total length in bytes of the bodies that [`Self::verify`] has checked.

@@ -1,7 +1,6 @@
 //! Receives the body of a response and passes it on to the cache and to its readers.
 //!
 //! The body is read into buffers that suit the device. Readers get each read as a slice of its buffer, and the cache gets each full buffer.
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +19,7 @@ use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
 use crate::boxed;
 use crate::checksums::SliceSum;
+use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -51,11 +51,7 @@ const MAX_BYTES_WITHOUT_CRC: u64 = 16 * 1024;
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Logs that a cacheable response could not be stored.
-pub(crate) fn warn_of_dropped_store(
-    bodies: &BodyService,
-    request: &ProxyRequest,
-    why: &dyn Display,
-) {
+pub(crate) fn warn_of_dropped_store(bodies: &BodyService, request: &ProxyRequest, why: &NotStored) {
     let mut last = bodies.dropped_store.lock();
     if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
         *last = Some(Instant::now());
@@ -364,11 +360,15 @@ struct Storing<'a> {
 
 /// Why a response is not stored.
 #[derive(Debug, Error)]
-enum NotStored {
+pub(crate) enum NotStored {
     #[error("it is longer than the route allows, or than is safe without a certain end")]
     TooLong,
     #[error("too many others are being stored")]
     NoMemory,
+    #[error("the disk or the memory is too busy")]
+    Busy,
+    #[error("the disk does not answer")]
+    Stalled,
     #[error("it was purged meanwhile")]
     Purged,
     #[error("a kept response was stored meanwhile")]
@@ -382,7 +382,7 @@ impl NotStored {
         match self {
             Self::TooLong => Reason::TooLarge,
             Self::Purged | Self::Overtaken => Reason::Superseded,
-            Self::NoMemory | Self::Cache(_) => Reason::CannotStore,
+            Self::NoMemory | Self::Busy | Self::Stalled | Self::Cache(_) => Reason::CannotStore,
         }
     }
 }
@@ -453,7 +453,15 @@ async fn finish_kept(
     seen: Option<Timestamp>,
 ) -> Result<(), NotStored> {
     let is_error = head.status().as_u16() >= 400;
-    let turn = if is_error { bodies.lock_unless_superseded(request, seen).await } else { None };
+    let turn = if is_error {
+        bodies
+            .lock_unless_superseded(request, seen)
+            .await
+            .ok_or_log("the response to be replaced cannot be read")
+            .flatten()
+    } else {
+        None
+    };
     if is_error && turn.is_none() {
         writer.finish_unstored().await?;
         return Err(NotStored::Overtaken);

@@ -25,7 +25,7 @@ use self::refused::StoreObstacle;
 use self::step::{FetchStep, FirstBytes, ObtainedResponse};
 use self::store_decision::StoreDecision;
 use crate::body::fallback::OriginFallback;
-use crate::body::writer::{BodyWriter, warn_of_dropped_store};
+use crate::body::writer::{BodyWriter, NotStored, warn_of_dropped_store};
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
@@ -399,7 +399,10 @@ impl OriginFetch {
         mut response: OriginResponse,
         excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
-        let Some(writer) = self.begin_body(head, len, excess.is_none()).await else {
+        let begun = self.begin_body(head, len, excess.is_none()).await;
+        let Ok(Some(writer)) =
+            begun.inspect_err(|why| warn_of_dropped_store(&self.cache.bodies, &self.request, why))
+        else {
             return Err(Box::new(response));
         };
         let shared = writer.shared().clone();
@@ -424,30 +427,28 @@ impl OriginFetch {
         Ok(FetchStep::cached(Grant::for_fetcher(shared.into(), fields), result, Some(first_bytes)))
     }
 
+    /// Opens the writer of the body. Returns `None` if a purge may apply, or another fetch is already storing the response.
     async fn begin_body(
         &mut self,
         head: Stored,
         len: Option<u64>,
         is_admitted: bool,
-    ) -> Option<BodyWriter> {
-        self.register_as_writer(&head)?;
-        let dropped = |why: &dyn std::fmt::Display| {
-            warn_of_dropped_store(&self.cache.bodies, &self.request, why);
-        };
-        if self.cache.store.is_stalled() {
-            dropped(&"the disk does not answer");
-            return None;
+    ) -> Result<Option<BodyWriter>, NotStored> {
+        if self.register_as_writer(&head).is_none() {
+            return Ok(None);
         }
-        let Some(memory) = self.cache.bodies.memory.reserve_initial(len).await else {
-            dropped(&"too many others are being stored");
-            return None;
-        };
-        let begun = self.cache.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await;
-        let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
+        if self.cache.store.is_stalled() {
+            return Err(NotStored::Stalled);
+        }
+        let memory =
+            self.cache.bodies.memory.reserve_initial(len).await.ok_or(NotStored::NoMemory)?;
+        let (writer, own_key) =
+            self.cache.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await?;
         self.replace_stale(&own_key).await;
         let fallback = OriginFallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
-        let writer = BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory);
-        Some(writer.replacing(self.seen))
+        let Some(guard) = self.guard.take() else { return Ok(None) };
+        let writer = BodyWriter::new(guard, fallback, len, (writer, own_key), memory);
+        Ok(Some(writer.replacing(self.seen)))
     }
 
     /// Registers this fetch in the in-flight table as the one that stores the response. Returns `None` if a purge may apply, or another

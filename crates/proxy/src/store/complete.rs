@@ -215,7 +215,10 @@ impl ResponseStore {
         let open = sliced.is_none().then_some(entry.object);
         let reader =
             BodyReader { store: self.clone(), sliced, next_slice: 0, open, at: 0, ahead: 0 };
-        stream::unfold(reader, |mut reader| async move { Some((reader.next().await?, reader)) })
+        stream::unfold(reader, |mut reader| async move {
+            let bytes = reader.next().await.ok_or_log("a stored body cannot be read")??;
+            Some((bytes, reader))
+        })
     }
 }
 
@@ -231,23 +234,21 @@ struct BodyReader {
 }
 
 impl BodyReader {
-    async fn next(&mut self) -> Option<Bytes> {
+    /// The next bytes, or `None` at the end or at a missing slice.
+    async fn next(&mut self) -> Result<Option<Bytes>, CacheError> {
         if self.open.as_ref().is_none_or(|object| self.at == object.len()) {
-            let body = self.sliced.as_ref().filter(|body| self.next_slice < body.slice_count())?;
-            self.open = self.store.open_slice(body, self.next_slice).await;
+            let body = self.sliced.as_ref().filter(|body| self.next_slice < body.slice_count());
+            let Some(body) = body else { return Ok(None) };
+            self.open = self.store.try_open_slice(body, self.next_slice).await?;
             self.next_slice += 1;
             self.at = 0;
             self.ahead = 0;
         }
-        let object = self.open.as_ref()?;
+        let Some(object) = &self.open else { return Ok(None) };
         let range = self.at..object.len().min(self.at + READ_BYTES);
         self.ahead = object.read_ahead(&(self.at..object.len()), self.ahead, true);
         self.at = range.end;
         let read = || object.read(range, Reason::SmallRead);
-        self.store
-            .disk_watch()
-            .limit(SLOW_DISK_TIMEOUT, read)
-            .await
-            .ok_or_log("a stored body cannot be read")
+        self.store.disk_watch().limit(SLOW_DISK_TIMEOUT, read).await.map(Some)
     }
 }

@@ -217,7 +217,11 @@ impl DeliveryReader {
 
     async fn fall_back_to_origin(&mut self) -> Result<(), OriginError> {
         if std::mem::take(&mut self.lacks_checksum) {
-            self.progress.checksum = self.checksum_of_stored().await;
+            self.progress.checksum = self
+                .checksum_of_stored()
+                .await
+                .ok_or_log("the bytes already sent cannot be read again")
+                .flatten();
         }
         // The object is unpinned and the shared transfer goes on, however long the origin takes.
         self.source = Source::None;
@@ -248,25 +252,18 @@ impl DeliveryReader {
         }
     }
 
-    /// Computes the checksum of the bytes already sent by rereading them from the cache. Returns `None` if that read fails.
-    async fn checksum_of_stored(&self) -> Option<Box<Digest>> {
-        let Source::Object { object, .. } = &self.source else { return None };
+    /// Computes the checksum of the bytes already sent by rereading them from the cache. Returns `None` if the source is not stored.
+    async fn checksum_of_stored(&self) -> Result<Option<Box<Digest>>, CacheError> {
+        let Source::Object { object, .. } = &self.source else { return Ok(None) };
         let mut checksum = Box::new(new_checksum());
         let mut at = self.progress.start;
         while at < self.progress.rest.start {
             let read = || BodyWay::Copied.read(object, at..self.progress.rest.start);
-            let bytes = self
-                .fallback
-                .bodies
-                .store
-                .disk_watch()
-                .limit(DISK_TIMEOUT, read)
-                .await
-                .ok_or_log("the bytes already sent cannot be read again")?;
+            let bytes = self.fallback.bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await?;
             checksum.update(&bytes);
             at += bytes.len() as u64;
         }
-        Some(checksum)
+        Ok(Some(checksum))
     }
 
     /// Switches the reader to a new origin response at the current offset. Keeps the current source if that fails.
@@ -393,7 +390,11 @@ impl DeliveryReader {
                         "the shared transfer was ended".into(),
                     ));
                 }
-                if let Some(object) = Box::pin(body.open_when_stored()).await {
+                if let Some(object) = Box::pin(body.open_when_stored())
+                    .await
+                    .ok_or_log("a body that was just stored cannot be opened")
+                    .flatten()
+                {
                     if self.has_digest && self.slices.is_none() {
                         self.progress.checksum = None;
                     }

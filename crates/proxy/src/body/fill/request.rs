@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::body::fallback::OriginFallback;
 use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
-use crate::body::writer::{BodyWriter, warn_of_dropped_store};
+use crate::body::writer::{BodyWriter, NotStored, warn_of_dropped_store};
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::origin::verdict::AnswerVerdict;
@@ -192,7 +192,10 @@ impl SliceJob {
         memory: Option<OwnedSemaphorePermit>,
         is_range: bool,
     ) -> Option<OriginStream> {
-        let Some(writer) = self.open_writer(index, memory).await else {
+        let opened = self.open_writer(index, memory).await;
+        let Ok(Some(writer)) =
+            opened.inspect_err(|why| warn_of_dropped_store(&self.bodies, &self.request, why))
+        else {
             self.fill.update(|state| state.schedule.set(index, SliceState::Failed));
             return None;
         };
@@ -275,11 +278,12 @@ impl SliceJob {
         self.bodies.memory.reserve(Some(bytes.end - bytes.start)).await
     }
 
+    /// Opens the writer of slice `index`. Returns `None` if another fetch is already storing the slice.
     async fn open_writer(
         &self,
         index: u64,
         memory: Option<OwnedSemaphorePermit>,
-    ) -> Option<BodyWriter> {
+    ) -> Result<Option<BodyWriter>, NotStored> {
         let body = &self.fill.body;
         let key = body.slice_key(index);
         let bytes = body.slice_range(index);
@@ -288,23 +292,12 @@ impl SliceJob {
         let CollapseRole::Leader(guard) =
             self.bodies.in_flight.join_or_lead(&key, &self.request, None, |_| false)
         else {
-            return None;
+            return Ok(None);
         };
         guard.record_tags(&body.head);
-        let Some(memory) = memory else {
-            warn_of_dropped_store(
-                &self.bodies,
-                &self.request,
-                &"the disk or the memory is too busy",
-            );
-            return None;
-        };
-        let begun = self.bodies.store.begin_slice(&key, &body.head, len).await;
-        let failed = |error: &straightway_cache::CacheError| {
-            warn_of_dropped_store(&self.bodies, &self.request, error);
-        };
-        let writer = begun.inspect_err(failed).ok()?;
-        Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory))
+        let memory = memory.ok_or(NotStored::Busy)?;
+        let writer = self.bodies.store.begin_slice(&key, &body.head, len).await?;
+        Ok(Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory)))
     }
 
     fn fallback(&self) -> OriginFallback {

@@ -54,7 +54,11 @@ impl OriginFetch {
         let bodies = &self.cache.bodies;
         let mut turn = None;
         if bodies.store.is_kept(self.request.key()) {
-            turn = bodies.lock_unless_superseded(&self.request, self.seen).await;
+            turn = bodies
+                .lock_unless_superseded(&self.request, self.seen)
+                .await
+                .ok_or_log("the response to be replaced cannot be read")
+                .flatten();
             if turn.is_none() {
                 // As after a purge, the followers look again, and the URL is not blamed.
                 mark.purge();

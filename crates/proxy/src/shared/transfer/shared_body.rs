@@ -5,11 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use http::header::ETAG;
 use straightway_arrival::{Arrival, KeptBytes, Reader};
-use straightway_cache::Object;
+use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 
 use super::purge_mark::PurgeMark;
-use crate::logged::LoggedResult as _;
 use crate::store::responses::ResponseStore;
 
 /// The distance in bytes beyond which a new request is faster than waiting for an arriving body.
@@ -107,21 +106,18 @@ impl SharedBody {
     }
 
     /// Waits until the body is stored, then opens it. Returns `None` if it was not stored or has been replaced.
-    pub(crate) async fn open_when_stored(&self) -> Option<Object> {
+    pub(crate) async fn open_when_stored(&self) -> Result<Option<Object>, CacheError> {
         if !self.wait_until_stored().await {
-            return None;
+            return Ok(None);
         }
         // Another response may have taken the place of this one since, or a 304 may have given it a newer head.
         // The readers of a transfer are no hit, however far they fall behind.
-        let entry = self
-            .store
-            .uncounted()
-            .reopen(&self.own_key)
-            .await
-            .ok_or_log("a body that was just stored cannot be opened")??;
+        let Some(entry) = self.store.uncounted().reopen(&self.own_key).await? else {
+            return Ok(None);
+        };
         let is_this = entry.head.times().received == self.head.times().received
             && entry.head.headers().get(ETAG) == self.head.headers().get(ETAG)
             && entry.object.len() == self.received_bytes();
-        is_this.then_some(entry.object)
+        Ok(is_this.then_some(entry.object))
     }
 }
