@@ -358,7 +358,11 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     };
 
     let beacon = Beacon { cluster, key, addresses: me.addresses.clone() };
-    let beacons = if config.discover { beacons::start(&peers, listen.ip(), beacon) } else { None };
+    let beacons = config.discover.then(|| beacons::start(&peers, listen.ip(), beacon));
+    let beacons = beacons.transpose().unwrap_or_else(|error| {
+        tracing::warn!(%error, "discovery on the local network could not be started");
+        None
+    });
     let node = Arc::new(Node {
         name: config.name,
         address: network.local_addr().unwrap_or(listen),

@@ -9,32 +9,21 @@ use crate::ids::NodeKey;
 use crate::mesh::discovery::{self, BEACON_PERIOD, Beacon, Discovery, GROUP, Hint};
 use crate::node::peers::directory::Peers;
 
-/// Starts multicast discovery, which runs until the result is dropped. Returns `None` if multicast is unavailable, which does not prevent
-/// the node from starting.
-pub(crate) fn start(peers: &Arc<Peers>, listen: IpAddr, beacon: Beacon) -> Option<Discovery> {
-    match try_start(peers, listen, beacon) {
-        Ok((beacons, hints)) => {
-            tokio::spawn(forward_hints(Arc::downgrade(peers), hints));
-            Some(beacons)
-        }
-        Err(error) => {
-            tracing::warn!(%error, "discovery on the local network could not be started");
-            None
-        }
-    }
-}
-
-fn try_start(
+/// Starts multicast discovery, which runs until the result is dropped.
+pub(crate) fn start(
     peers: &Arc<Peers>,
     listen: IpAddr,
     beacon: Beacon,
-) -> Result<(Discovery, Receiver<Hint>), ClusterError> {
+) -> Result<Discovery, ClusterError> {
     let weak = Arc::downgrade(peers);
     let is_member = move |key: &NodeKey| {
         weak.upgrade().is_some_and(|peers: Arc<Peers>| peers.network.knows(key))
     };
     let socket = discovery::socket(GROUP, listen)?;
-    discovery::start(socket, GROUP, beacon, BEACON_PERIOD, Arc::new(is_member))
+    let (beacons, hints) =
+        discovery::start(socket, GROUP, beacon, BEACON_PERIOD, Arc::new(is_member))?;
+    tokio::spawn(forward_hints(Arc::downgrade(peers), hints));
+    Ok(beacons)
 }
 
 /// Passes the member addresses found by multicast discovery to the network, which tries to connect to them.
