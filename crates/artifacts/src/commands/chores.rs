@@ -39,7 +39,7 @@ impl Artifacts {
         Box::pin(async move {
             let complete_among = |versions| self.filter_complete(versions).boxed();
             tokio::join!(
-                Box::pin(self.keeps.ledger.maintain()),
+                Box::pin(self.ledger.maintain()),
                 keep::watch(&self.keeps, &complete_among),
                 Box::pin(self.run_expiry()),
                 Box::pin(self.run_ledger_cleanup()),
@@ -50,7 +50,7 @@ impl Artifacts {
     }
 
     async fn run_expiry(&self) {
-        let ledger = &self.keeps.ledger;
+        let ledger = &self.ledger;
         let mut changed = ledger.copy.changed.subscribe();
         let mut watch = ExpiryWatch::default();
         let started = Instant::now();
@@ -87,7 +87,7 @@ impl Artifacts {
         }
         let action = Action::Commit(None, Command::Expire(due.clone()));
         let released =
-            self.keeps.ledger.commit(Requester::default().stamp(time_ms), action).await?.released;
+            self.ledger.commit(Requester::default().stamp(time_ms), action).await?.released;
         for expiry in due {
             match expiry {
                 Expiry::Hold(id, hold) if released.contains(&id) => {
@@ -113,7 +113,7 @@ impl Artifacts {
     /// artifacts that were removed while a member was unreachable.
     async fn watch_members(&self) {
         let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
-        let unnamed_blobs = &self.keeps.ledger.copy.unnamed_blobs;
+        let unnamed_blobs = &self.ledger.copy.unnamed_blobs;
         let mut pause = REMOVAL_CHECK_INTERVAL;
         loop {
             sleep_until(
@@ -139,7 +139,7 @@ impl Artifacts {
     }
 
     async fn track_mirror_addresses(&self) {
-        let ledger = &self.keeps.ledger;
+        let ledger = &self.ledger;
         loop {
             let changes = address_changes(&ledger.read(), &self.keeps.routes());
             if !changes.is_empty()
@@ -162,13 +162,12 @@ impl Artifacts {
     async fn run_ledger_cleanup(&self) {
         let note = |error: KeepError| tracing::debug!(%error, "the ledger is not tidied yet");
         loop {
-            while !self.keeps.should_run_chore(CHORE_KEY)
-                || !self.keeps.ledger.are_peers_current().await
+            while !self.keeps.should_run_chore(CHORE_KEY) || !self.ledger.are_peers_current().await
             {
                 sleep(CHORE_CHECK_INTERVAL).await;
             }
             self.record_keeps().await.unwrap_or_else(note);
-            self.keeps.ledger.drop_legacy_keeps().await.unwrap_or_else(note);
+            self.ledger.drop_legacy_keeps().await.unwrap_or_else(note);
             sleep(TIDY_INTERVAL).await;
             if self.keeps.should_run_chore(CHORE_KEY) {
                 self.forget_evicted_versions().await.unwrap_or_else(note);
@@ -179,7 +178,7 @@ impl Artifacts {
     /// Creates the missing records (file lists and metadata) of kept versions. A record is missing if the files were stored after the keep
     /// was made, or if a release without records made the keep.
     async fn record_keeps(&self) -> Result<(), KeepError> {
-        let ledger = &self.keeps.ledger;
+        let ledger = &self.ledger;
         let has_records = |name: &ArtifactName| {
             RecordKind::of(name.kind.about().name).is_some() && name.version.is_some()
         };
@@ -217,7 +216,7 @@ impl Artifacts {
     /// Removes the records of fully evicted versions from the ledger. A record is retained while its version is kept, while a member is
     /// unreachable, or while no route serves its origin.
     pub(super) async fn forget_evicted_versions(&self) -> Result<(), KeepError> {
-        let ledger = &self.keeps.ledger;
+        let ledger = &self.ledger;
         for kind in self.keeps.routes().kinds() {
             let as_of = ledger.read().position().clone();
             if versions_of(&ledger.read(), &ArtifactName::all(kind)).all(|(_, item)| item.is_held())

@@ -91,15 +91,15 @@ impl Artifacts {
         request: ExportRequest,
     ) -> BoxFuture<'a, Result<PreparedExport, KeepError>> {
         Box::pin(async move {
-            if request.kept && !self.keeps.ledger.wait_for_catch_up().await {
-                self.keeps.ledger.require_current().await?;
+            if request.kept && !self.ledger.wait_for_catch_up().await {
+                self.ledger.require_current().await?;
             }
             let mut choice = choose(self, &request).await?;
             let reader = ArtifactReader::new(proxy, operator);
             let needs =
                 Box::pin(needed::follow_dependencies(self, &reader, &request, &mut choice)).await?;
             let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
-            kept::add_locks(&self.keeps.ledger.read(), &mut sources);
+            kept::add_locks(&self.ledger.read(), &mut sources);
             // An import skips the old commits of a branch anyway, and needs the other models that were named.
             let names_bundles =
                 request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());

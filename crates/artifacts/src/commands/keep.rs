@@ -59,7 +59,7 @@ impl Artifacts {
         requester: &Requester,
     ) -> Result<KeepList, KeepError> {
         let KeepRequest { host, mut keeps, lease } = request;
-        self.keeps.ledger.require_current().await?;
+        self.ledger.require_current().await?;
         self.keeps.wait_for_stores().await;
         let holds: Vec<_> = keeps.iter().map(hold_of).collect();
         let paths_of = |(keep, hold): (&mut WantedKeep, &NewHold)| WantedPaths {
@@ -72,7 +72,7 @@ impl Artifacts {
         let mut resolved = resolve(Some(&self.keeps), &self.keeps.routes(), &wanted).await;
         for (hold, paths) in holds.iter().zip(&mut resolved) {
             // Its record leads from a branch to the commit, so nothing need be stored under the branch's paths.
-            if lease.is_some() && is_imported_model(&self.keeps.ledger.read(), &hold.name) {
+            if lease.is_some() && is_imported_model(&self.ledger.read(), &hold.name) {
                 paths.files.retain(|_, file| file.role != FileRole::Shared || file.stored.name);
             }
         }
@@ -99,8 +99,7 @@ impl Artifacts {
             }
             let (additions, with_bodies) =
                 lease.renew_during(Box::pin(self.additions_for(&operator, holds, resolved))).await;
-            if let Some(version) = removed_version(&self.keeps.ledger.read(), lease.id, &additions)
-            {
+            if let Some(version) = removed_version(&self.ledger.read(), lease.id, &additions) {
                 return Err(KeepError::Conflict(format!(
                     "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
                 )));
@@ -137,10 +136,9 @@ impl Artifacts {
         for (hold, paths) in holds.into_iter().zip(resolved) {
             let as_paths = ItemId::Paths(hold.name.clone());
             let (item, takes_over) = match version_of(&mut additions, &hold.name, &paths) {
-                Some(version) => (
-                    version,
-                    Some(as_paths).filter(|id| self.keeps.ledger.read().item(id).is_some()),
-                ),
+                Some(version) => {
+                    (version, Some(as_paths).filter(|id| self.ledger.read().item(id).is_some()))
+                }
                 None => (as_paths, None),
             };
             if let Some(place) = paths.places.first() {
@@ -155,7 +153,7 @@ impl Artifacts {
             });
         }
         for (route, record) in records {
-            additions.add_record(&self.keeps.ledger.read(), &route, record, RecordReason::Kept);
+            additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
         }
         (additions, with_bodies)
     }
@@ -188,7 +186,7 @@ impl Artifacts {
             .collect();
         let mut time_ms = now_ms();
         if holds().any(|(hold, _)| hold.length_ms.is_some()) {
-            let clocks = self.keeps.ledger.member_clocks_ms().await;
+            let clocks = self.ledger.member_clocks_ms().await;
             time_ms = clocks.get(clocks.len() / 2).copied().unwrap_or(time_ms);
         }
         relisted.yield_to_removals(&self.keeps.ledger.read(), lease.id, &mut additions.all)?;

@@ -49,19 +49,17 @@ impl Artifacts {
     #[inline(never)]
     pub fn preview_purge(&self, what: Purge) -> BoxFuture<'_, Result<KeptNames, KeepError>> {
         Box::pin(async move {
-            self.keeps.ledger.has_switched().await?;
+            self.ledger.has_switched().await?;
             let tagged_keys = self.tagged_keys(&what).await;
             let forms = self.expand_purge(what);
-            Ok(KeptNames::from_purge(&self.keeps.ledger.read(), &forms, &tagged_keys))
+            Ok(KeptNames::from_purge(&self.ledger.read(), &forms, &tagged_keys))
         })
     }
 
     /// Returns the keys of the kept responses that a tag purge matches. Empty for other kinds of purge.
     async fn tagged_keys(&self, what: &Purge) -> Vec<String> {
         match what {
-            Purge::Tag(tag) if self.keeps.ledger.protects_any() => {
-                self.keeps.tagged_keys(tag).await
-            }
+            Purge::Tag(tag) if self.ledger.protects_any() => self.keeps.tagged_keys(tag).await,
             _ => Vec::new(),
         }
     }
@@ -73,7 +71,7 @@ impl Artifacts {
         requester: &Requester,
     ) -> Result<(Purged, KeptNames), KeepError> {
         let tagged_keys = self.tagged_keys(what).await;
-        let kept = KeptNames::from_purge(&self.keeps.ledger.read(), &forms, &tagged_keys);
+        let kept = KeptNames::from_purge(&self.ledger.read(), &forms, &tagged_keys);
         Ok((self.purge_forms(what, forms, tagged_keys, requester).await?, kept))
     }
 
@@ -84,7 +82,7 @@ impl Artifacts {
         tagged_keys: Vec<String>,
         requester: &Requester,
     ) -> Result<Purged, KeepError> {
-        let ledger = &self.keeps.ledger;
+        let ledger = &self.ledger;
         let purges: Vec<_> = forms.iter().filter_map(ledger_purge).collect();
         if purges.is_empty() {
             return self.purge_each(&forms).await;
@@ -131,7 +129,7 @@ impl Artifacts {
     }
 
     fn touches_ledger(&self, purges: &[ledger::Purge], tagged_keys: &[String]) -> bool {
-        let ledger = self.keeps.ledger.read();
+        let ledger = self.ledger.read();
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 
@@ -144,7 +142,7 @@ impl Artifacts {
         tagged_keys: Vec<String>,
         stamp: Stamp,
     ) -> Result<Purged, KeepError> {
-        let copy = &self.keeps.ledger.copy;
+        let copy = &self.ledger.copy;
         let frozen = copy.freeze().await;
         if !self.touches_ledger(&purges, &tagged_keys) {
             let purged = self.purge_each(&forms).await?;
@@ -198,7 +196,7 @@ impl Artifacts {
     }
 
     async fn purge_one(&self, what: &Purge) -> Result<Purged, KeepError> {
-        self.keeps.ledger.require_majority()?;
+        self.ledger.require_majority()?;
         let proxy = self.keeps.proxy();
         let has_variants = match proxy {
             Some(proxy) => proxy.before_purge(what).await,
@@ -226,7 +224,7 @@ impl Artifacts {
 
     /// Marks the responses that match `what` as stale, without expanding a key to a mirror's related keys.
     pub(super) async fn mark_stale(&self, what: &Purge) -> Result<(), KeepError> {
-        self.keeps.ledger.require_majority()?;
+        self.ledger.require_majority()?;
         let marked = match self.keeps.cluster() {
             _ if !may_cover_responses(what) => Ok(()),
             Some(cluster) => cluster.purge_softly(what).await.map_err(KeepError::from),

@@ -49,7 +49,7 @@ impl Artifacts {
         requester: &'a Requester,
     ) -> BoxFuture<'a, Result<(), KeepError>> {
         Box::pin(async move {
-            self.keeps.ledger.require_current().await?;
+            self.ledger.require_current().await?;
             let records = self.describe(operator, names, &BTreeSet::new()).await?;
             let wanted: Vec<_> = records
                 .iter()
@@ -61,7 +61,7 @@ impl Artifacts {
             let mut additions = LedgerAdditions::default();
             for ((route, record), paths) in records.into_iter().zip(resolved) {
                 additions
-                    .add_record(&self.keeps.ledger.read(), &route, record, RecordReason::Chosen)
+                    .add_record(&self.ledger.read(), &route, record, RecordReason::Chosen)
                     .files = paths.files.into_values().collect();
             }
             self.commit_additions(additions, requester).await
@@ -76,8 +76,7 @@ impl Artifacts {
         requester: &Requester,
     ) -> Result<(), KeepError> {
         if !additions.all.is_empty() {
-            self.keeps
-                .ledger
+            self.ledger
                 .commit(requester.stamp(now_ms()), Action::Commit(None, additions.into_command()))
                 .await?;
         }

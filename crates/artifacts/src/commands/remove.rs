@@ -64,7 +64,7 @@ impl Artifacts {
         requester: &'a Requester,
     ) -> BoxFuture<'a, Result<ArtifactRemoval, KeepError>> {
         Box::pin(async move {
-            let ledger = &self.keeps.ledger;
+            let ledger = &self.ledger;
             let has_ledger = is_soft || ledger.has_switched().await?;
             let as_of = ledger.read().position().clone();
             let name = &self.with_whole_revision(name).await?;
@@ -151,13 +151,13 @@ impl Artifacts {
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Result<KeptNames, KeepError>> {
         Box::pin(async move {
-            self.keeps.ledger.has_switched().await?;
+            self.ledger.has_switched().await?;
             let name = &self.with_whole_revision(name).await?;
             let selected = name.clone();
             let (plan, _) = self
                 .with_inventory(move |inventory| inventory.plan_removal(&selected, false))
                 .await?;
-            let ledger = self.keeps.ledger.read();
+            let ledger = self.ledger.read();
             Ok(KeptNames::from_removal(&ledger, &removal_of(&ledger, name, &plan)))
         })
     }
@@ -202,14 +202,14 @@ impl Artifacts {
         let discards = unnamed.map(|blob| Discard::Stem(blob.as_str().into())).collect();
         let command = Command::Remove(Removal { discards, ..Removal::default() });
         let stamp = Requester::default().stamp(now_ms());
-        self.keeps.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
+        self.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
     }
 
     /// Purges the responses in `discards`, except those that the local ledger copy still refers to. Used only while the cluster has no
     /// shared ledger yet.
     async fn purge_unused(&self, discards: &[Discard]) -> Result<(), KeepError> {
         let is_used = |what: &Purge| {
-            ledger_purge(what).is_some_and(|purge| self.keeps.ledger.read().is_touched_by(&purge))
+            ledger_purge(what).is_some_and(|purge| self.ledger.read().is_touched_by(&purge))
         };
         let purges: Vec<_> =
             discards.iter().flat_map(cache_purges).filter(|what| !is_used(what)).collect();

@@ -59,7 +59,7 @@ impl Artifacts {
             if names.is_empty() {
                 return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
             }
-            self.keeps.ledger.require_current().await?;
+            self.ledger.require_current().await?;
             self.keeps.detect_unreachable().await;
             self.keeps.wait_for_stores().await;
             let mut chosen = Versions::new();

@@ -76,10 +76,10 @@ impl Artifacts {
     #[inline(never)]
     pub fn history(&self, request: HistoryRequest) -> BoxFuture<'_, Result<ChangeList, KeepError>> {
         Box::pin(async move {
-            let ledger = self.keeps.ledger.clone();
+            let ledger = self.ledger.clone();
             let is_current = ledger.require_current().await.is_ok();
             let routes = self.keeps.routes();
-            let listing = self.keeps.ledger.runtime.spawn_blocking(move || {
+            let listing = self.ledger.runtime.spawn_blocking(move || {
                 let entries = ledger.read().history().entries();
                 let dropped_until_ms = ledger.read().history().dropped_until_ms();
                 select(entries, &request, &routes).map(|(changes, wider_purge)| ChangeList {

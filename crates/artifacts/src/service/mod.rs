@@ -46,6 +46,7 @@ const MAX_INCOMPLETE: usize = 256;
 pub struct Artifacts {
     /// The kept files.
     pub keeps: Arc<Keeps>,
+    pub(crate) ledger: Arc<SiteLedger>,
     operator_runs: Arc<Semaphore>,
     client_runs: Arc<Semaphore>,
     health_runs: Arc<Semaphore>,
@@ -81,24 +82,25 @@ impl Artifacts {
                 operator_runs: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
                 client_runs: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
                 health_runs: Arc::new(Semaphore::new(1)),
-                revocations: RevocationRecorder::new(ledger),
+                revocations: RevocationRecorder::new(ledger.clone()),
+                ledger,
             }))
         })
     }
 
     /// Returns the cluster interface for the node's proxy, or `None` on a standalone node.
     pub fn membership(&self) -> Option<Arc<dyn Membership>> {
-        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), self.keeps.ledger.clone())))
+        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), self.ledger.clone())))
     }
 
     /// Sets whether this member serves kept files while it cannot reach a majority (`--serve-without-majority`).
     pub fn set_serve_without_majority(&self, is_allowed: bool) {
-        self.keeps.ledger.set_serve_without_majority(is_allowed);
+        self.ledger.set_serve_without_majority(is_allowed);
     }
 
     /// Whether this member is serving its kept files despite having lost its quorum, as `--serve-without-majority` allows.
     pub fn serves_without_majority(&self) -> bool {
-        self.keeps.ledger.serves_without_majority()
+        self.ledger.serves_without_majority()
     }
 
     /// Connects the artifacts and the proxy. Call it before the proxy gets its routes.
@@ -153,7 +155,7 @@ impl Artifacts {
         finds_losses: bool,
         work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
     ) -> Result<(T, Vec<MissingMember>), InventoryError> {
-        self.keeps.ledger.wait_for_catch_up().await;
+        self.ledger.wait_for_catch_up().await;
         let proxy = self
             .keeps
             .proxy()
@@ -161,7 +163,7 @@ impl Artifacts {
         let local_cache = proxy.local_cache();
         let keeps = self.keeps.clone();
         let turn = turns.clone().acquire_owned().await;
-        let done = self.keeps.ledger.runtime.spawn_blocking(move || {
+        let done = self.ledger.runtime.spawn_blocking(move || {
             let _turn = turn;
             let caches = SiteCaches::new(local_cache, keeps.cluster().cloned());
             let holdings = NodeHoldings { kept: finds_losses.then(|| keeps.versions()), keeps };
@@ -193,27 +195,27 @@ impl Holdings for NodeHoldings {
 
 impl RecordSource for Artifacts {
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
-        mirror_keys(&self.keeps.ledger.read(), routes)
+        mirror_keys(&self.ledger.read(), routes)
     }
 
     fn watch_changes(&self) -> Option<ChangeWatch> {
-        let watch = self.keeps.ledger.copy.revision.watch();
+        let watch = self.ledger.copy.revision.watch();
         (!self.keeps.is_behind()).then_some(watch)
     }
 
     fn has_records(&self) -> bool {
-        self.keeps.ledger.copy.has_versions() || self.keeps.is_behind()
+        self.ledger.copy.has_versions() || self.keeps.is_behind()
     }
 
     fn may_have_own_models(&self) -> bool {
-        self.keeps.ledger.may_have_own_names()
+        self.ledger.may_have_own_names()
     }
 
     fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool> {
         let counts = move |ledger: &Ledger, mirror: &MirrorId| {
             has_own_names_of(ledger, mirror, route, &self.keeps.routes())
         };
-        Box::pin(self.keeps.ledger.may_be_own_name(&name.repository, counts))
+        Box::pin(self.ledger.may_be_own_name(&name.repository, counts))
     }
 
     fn records<'a>(
@@ -226,7 +228,7 @@ impl RecordSource for Artifacts {
     fn versions_with_alias(&self, alias: &ArtifactName, root: &str) -> Vec<(String, String)> {
         let alias =
             RepositoryId::new(MirrorId::new(alias.kind.about().name, root), &alias.repository);
-        let ledger = self.keeps.ledger.read();
+        let ledger = self.ledger.read();
         let named = |id: &ItemId| {
             let ItemId::Version(repository, version) = id else { return None };
             Some((repository.name.to_string(), version.to_string()))

@@ -70,7 +70,7 @@ impl Artifacts {
                     "say which versions are old, with keep_last or unused_for_ms".into(),
                 ));
             }
-            let ledger = self.keeps.ledger.clone();
+            let ledger = self.ledger.clone();
             if !ledger.has_switched().await? {
                 return Err(KeepError::Busy(
                     "nothing is pruned while the cluster has no ledger; upgrade and start all members",

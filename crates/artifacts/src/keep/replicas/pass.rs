@@ -53,7 +53,7 @@ impl Replicator {
         let unsettled =
             PassReport { is_unsettled: true, has_failed: true, ..PassReport::default() };
         let is_current = self.cluster.may_serve() || self.cluster.ready(POLL_TIMEOUT).await;
-        if !is_current || self.store().doubt().is_some() || self.members.ledger.is_behind() {
+        if !is_current || self.store().doubt().is_some() || self.ledger.is_behind() {
             return unsettled;
         }
         let Ok(placement) = self.replace_placement(listing).await else { return unsettled };
@@ -102,7 +102,7 @@ impl Replicator {
     /// Recomputes each keep's replica shortage from its least replicated file. A non-voting member does not count replicas, and copies the
     /// result from a voter.
     pub(in crate::keep) async fn update_shortages(&self) {
-        let copy = &self.members.ledger.copy;
+        let copy = &self.ledger.copy;
         let mut short = BTreeMap::new();
         if self.cluster.is_lasting(self.cluster.id()) {
             let placement = self.placement();
@@ -133,7 +133,7 @@ impl Replicator {
     fn stems_for(&self, placement: &Placement, names: Option<&[String]>) -> Vec<String> {
         let named: Vec<Text> = match names {
             Some(names) => {
-                let ledger = self.members.ledger.read();
+                let ledger = self.ledger.read();
                 let leases =
                     ledger.leases().iter().filter(|(id, _)| names.contains(&lease_name(**id)));
                 let kept = names
@@ -163,7 +163,7 @@ impl Replicator {
     /// Writes this member's current space reservations to the cache. Ignores errors, because the task that persists the ledger retries the
     /// write and logs failures.
     async fn apply_claims(&self) {
-        let ledger = self.members.ledger.clone();
+        let ledger = self.ledger.clone();
         drop(
             run_detached(async move { Ok(ledger.copy.write_turn().await.protect_all().await?) })
                 .await,
@@ -195,7 +195,7 @@ impl PassBatch<'_> {
             }
         }
         // The slices of a running import wait for their head, and a copy that has failed goes on with its own.
-        let ledger = &replicator.members.ledger.copy;
+        let ledger = &replicator.ledger.copy;
         let is_settled = || !report.is_unsettled && ledger.read().leases().is_empty();
         if census.current_versions().iter().any(|sources| sources[0].1.parts().end > 1)
             && is_settled()

@@ -17,6 +17,7 @@ use crate::cluster::{
 use crate::error::KeepError;
 use crate::keep::members::KeepMembers;
 use crate::keep::messages::ReplicaShortage;
+use crate::ledger::SiteLedger;
 use crate::placement::{MemberClaims, Placement, Voter, VoterPresence, WantedStems};
 use crate::units::human_bytes;
 
@@ -41,6 +42,7 @@ pub(super) const STEM_LOCKS: usize = 256;
 #[derive(Debug)]
 pub(in crate::keep) struct Replicator {
     pub(super) members: Arc<KeepMembers>,
+    pub(super) ledger: Arc<SiteLedger>,
     pub(super) cluster: Arc<dyn ClusterLink>,
     pub(super) state: Mutex<ReplicatorState>,
     /// Keeps the replica assignment stable while a copy is released. Write-locked to change the assignment, and read-locked to release a
@@ -74,6 +76,7 @@ impl Replicator {
         let replicator = Self {
             cluster: members.ledger.cluster()?.clone(),
             members: members.clone(),
+            ledger: members.ledger.clone(),
             state: Mutex::default(),
             placing: RwLock::default(),
             stem_locks,
@@ -234,7 +237,7 @@ impl Replicator {
     }
 
     pub(super) fn claims(&self) -> &parking_lot::RwLock<MemberClaims> {
-        &self.members.ledger.copy.claims
+        &self.ledger.copy.claims
     }
 
     pub(in crate::keep) fn placement(&self) -> Arc<Placement> {
@@ -269,8 +272,8 @@ impl Replicator {
             .chain(local_copies)
             .max()
             .unwrap_or(1);
-        let ledger = self.members.ledger.clone();
-        let placing = self.members.ledger.runtime.spawn_blocking(move || {
+        let ledger = self.ledger.clone();
+        let placing = self.ledger.runtime.spawn_blocking(move || {
             let mut wanted = WantedStems::from_ledger(&ledger.read());
             wanted.add(&further, false);
             Placement::new(wanted, voters, copies)

@@ -36,7 +36,7 @@ impl Replicator {
             let hears_others =
                 !self.other_members().is_empty() || self.cluster.members().len() == 1;
             let is_current = hears_others && self.cluster.ready(POLL_TIMEOUT).await;
-            self.members.ledger.catch_up().await;
+            self.ledger.catch_up().await;
             let mut listing = Duration::ZERO;
             let report = self.run_pass(None, &mut listing).await;
             if is_current && !report.is_unsettled {
@@ -61,8 +61,7 @@ impl Replicator {
     /// Moves the replicas of `member` to the other voters. Fails if removing the member would still lose kept files. Does nothing if the
     /// member is unreachable or is the only voter.
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
-        let has_files =
-            self.members.ledger.protects_any() || !self.members.ledger.wait_for_catch_up().await;
+        let has_files = self.ledger.protects_any() || !self.ledger.wait_for_catch_up().await;
         if !has_files
             || self.cluster.member(member).is_none()
             || !self.cluster.answers(member)
@@ -172,7 +171,7 @@ impl Replicator {
                 let (sender, receiver) = watch::channel(None);
                 let replicator = self.clone();
                 tokio::spawn(async move {
-                    replicator.members.ledger.catch_up().await;
+                    replicator.ledger.catch_up().await;
                     sender.send_replace(Some(
                         replicator.run_pass(names.as_deref(), &mut Duration::default()).await,
                     ));
