@@ -297,9 +297,10 @@ impl Catalog {
     }
 
     /// Finishes a change and returns its effects, omitting deletions of responses that are still in use.
-    pub(crate) fn finish_change(&mut self, number: u64) -> Effects {
+    pub(crate) fn finish_change(&mut self, change: ChangeId) -> Effects {
+        self.state.content.position.advance(change);
         let mut effects = std::mem::take(&mut self.effects);
-        effects.number = number;
+        effects.number = change.number;
         effects.ended.retain(|id| self.item(id).is_none());
         let tags = effects.ended.iter().flat_map(|id| self.indexes.tags_by_version.get(id));
         for tag in tags.cloned().collect::<BTreeSet<_>>() {

@@ -99,8 +99,7 @@ impl Ledger {
             }
         }
         self.number = change.number;
-        self.catalog.state.content.position.advance(change);
-        Ok(self.catalog.finish_change(change.number))
+        Ok(self.catalog.finish_change(change))
     }
 
     /// Switches to the ledger ID `id` and ends all leases, because their commands have ended or are running against another copy.

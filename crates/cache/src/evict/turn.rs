@@ -9,6 +9,7 @@ use crate::evict::owners::{IndexEntry, PartOwner, VictimObject};
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::UNIT_BYTES;
 use crate::segment::space::Segment;
+use crate::state::catalog::Catalog;
 use crate::state::description::Description;
 use crate::state::keeps::Footprint;
 
@@ -21,6 +22,7 @@ const SMALL_SECOND_CHANCE_PERCENT: u64 = 40;
 /// The state of one segment's eviction or compaction, including which objects are to be copied out.
 pub(super) struct SegmentTurn<'a> {
     eviction: &'a EvictionContext,
+    catalog: &'a Catalog,
     pub(super) segment: Segment,
     /// The index entries that point into the segment, sorted by file offset.
     pub(super) extents: Vec<IndexEntry>,
@@ -80,6 +82,7 @@ impl<'a> SegmentTurn<'a> {
         unread.retain(|(_, at)| at.role() == ExtentRole::Part);
         Some(Self {
             eviction,
+            catalog,
             segment,
             extents,
             required,
@@ -120,7 +123,7 @@ impl<'a> SegmentTurn<'a> {
         self.required.extend(kept.iter().filter(|(_, at)| at.role() != ExtentRole::Internal));
         self.kept_bytes = footprint(&kept).bytes;
         self.may_hide_kept = self.kept.len() < self.extents.len()
-            && self.eviction.catalog.counters.inconclusive_reads.read() != self.inconclusive_reads;
+            && self.catalog.counters.inconclusive_reads.read() != self.inconclusive_reads;
     }
 
     /// Whether the segment has kept objects and no others.
@@ -145,7 +148,7 @@ impl<'a> SegmentTurn<'a> {
         }
         let parts = self.owners.values_mut().flat_map(|owner| &mut owner.parts);
         for (hash, at) in self.extents.iter_mut().chain(&mut self.unread).chain(parts) {
-            let now = self.eviction.catalog.index.find(*hash).filter(|now| now.is_same_extent(*at));
+            let now = self.catalog.index.find(*hash).filter(|now| now.is_same_extent(*at));
             *at = now.unwrap_or(*at);
         }
         self
@@ -160,7 +163,7 @@ impl<'a> SegmentTurn<'a> {
 
     /// Gives the segment a second chance: moves it to the back of the main eviction queue, and decrements each object's use count.
     pub(super) fn give_second_chance(&self) {
-        let catalog = &self.eviction.catalog;
+        let catalog = self.catalog;
         for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != ExtentRole::Divided) {
             catalog.index.decrement_use_count(*hash, *at);
         }
@@ -237,7 +240,7 @@ impl<'a> SegmentTurn<'a> {
     }
 
     fn is_still_in_place(&self, (hash, at): &IndexEntry) -> bool {
-        self.eviction.catalog.index.find(*hash).is_some_and(|now| now.is_same_extent(*at))
+        self.catalog.index.find(*hash).is_some_and(|now| now.is_same_extent(*at))
     }
 
     fn bytes(&self) -> u64 {

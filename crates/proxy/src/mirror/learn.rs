@@ -216,7 +216,7 @@ impl Lesson {
             .hub
             .as_ref()
             .map_or_else(|| of_preset().to_owned(), |hub| hub.repository.api_path());
-        (&self.request.route.settings.path, &located.root, name)
+        (self.request.route_path(), &located.root, name)
     }
 }
 

@@ -151,6 +151,11 @@ impl MirrorRequest {
         &self.located.place.path
     }
 
+    /// The resource's host, if it is not the route's origin.
+    pub(crate) fn host(&self) -> Option<&str> {
+        self.located.place.host.as_deref()
+    }
+
     /// The resource's cache key, without a `#` suffix.
     pub(crate) fn key(&self) -> &str {
         &self.located.target.key

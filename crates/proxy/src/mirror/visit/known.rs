@@ -102,7 +102,7 @@ impl MirrorVisit<'_> {
     }
 
     pub(super) fn reader(&self) -> OwnReader<'_> {
-        let host = self.mirrored.located.place.host.as_deref();
+        let host = self.mirrored.host();
         let credentials = self.mirrored.credentials.as_ref();
         OwnReader {
             mirrors: self.mirrors,
