@@ -12,6 +12,7 @@ use crate::body::fill::reader::SliceSource;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::cache::stripes::reader::StripeReader;
+use crate::logged::LoggedResult as _;
 use crate::ranges::{MultipartFraming, content_range, remove_checksums};
 use crate::reason::Reason;
 use crate::reason::served::Served;
@@ -260,7 +261,8 @@ impl Responder<'_> {
         }
         let mut reader = self.reader(body, range);
         let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);
-        let source = reader.open_first(has_asked).await.ok_or(UnusableResponse)?;
+        let opened = reader.open_first(has_asked).await;
+        let source = opened.ok_or_log("a sliced response is unusable").ok_or(UnusableResponse)?;
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::way::BodyWay;
 use crate::body::fallback::{OnOutage, OriginFallback};
+use crate::body::fill::error::SliceError;
 use crate::body::fill::reader::{OpenSlice, SliceReader, SliceSource};
 use crate::body::origin_stream::OriginStream;
 use crate::body::progress::{BodyProgress, new_checksum, new_damage_checksum};
@@ -161,20 +162,21 @@ impl DeliveryReader {
         }
     }
 
-    /// Opens the first slice of a sliced body. Returns the source of the range, or `None` if the range is unavailable. Pass `has_asked` if
+    /// Opens the first slice of a sliced body. Returns the source of the range. Pass `has_asked` if
     /// the origin has already confirmed this version during the current request.
-    pub(crate) fn open_first(&mut self, has_asked: bool) -> BoxFuture<'_, Option<SliceSource>> {
+    pub(crate) fn open_first(
+        &mut self,
+        has_asked: bool,
+    ) -> BoxFuture<'_, Result<SliceSource, SliceError>> {
         Box::pin(async move {
-            let Some(slices) = &mut self.slices else { return Some(SliceSource::Cache) };
+            let Some(slices) = &mut self.slices else { return Ok(SliceSource::Cache) };
             let source = slices.prepare(&self.progress.rest, has_asked).await?;
             if source == SliceSource::Passed {
-                self.resume(OnOutage::GiveUp)
-                    .await
-                    .ok_or_log("the origin does not send a range")?;
+                self.resume(OnOutage::GiveUp).await.map_err(Box::new)?;
             } else {
                 self.open().await?;
             }
-            Some(source)
+            Ok(source)
         })
     }
 
@@ -281,13 +283,13 @@ impl DeliveryReader {
         Ok(())
     }
 
-    /// Sets `source` to the cached object or running download that has the next byte. Returns `None` if there is no such source.
-    async fn open(&mut self) -> Option<()> {
+    /// Sets `source` to the cached object or running download that has the next byte.
+    async fn open(&mut self) -> Result<(), SliceError> {
         let (slice, base) = match (&mut self.slices, &self.cached) {
             (Some(slices), _) => slices.open(self.progress.rest.start).await?,
             (None, Some(CachedBody::Arriving(body))) => (OpenSlice::Arriving(body.clone()), 0),
             (None, Some(CachedBody::Stored(entry))) => (OpenSlice::Stored(entry.object.clone()), 0),
-            (None, None | Some(CachedBody::Striped(_))) => return None,
+            (None, None | Some(CachedBody::Striped(_))) => return Err(SliceError::Missing),
         };
         self.read_ahead = 0;
         self.source = match slice {
@@ -300,7 +302,7 @@ impl DeliveryReader {
                 Source::shared(body, reader, base)
             }
         };
-        Some(())
+        Ok(())
     }
 
     async fn step(&mut self) -> ReadStep {
@@ -309,7 +311,8 @@ impl DeliveryReader {
         match &mut self.source {
             Source::Object { object, .. } if gives_up && object.is_revoked() => ReadStep::Lost,
             Source::None => {
-                Box::pin(self.open()).await.map_or(ReadStep::Lost, |()| ReadStep::Again)
+                let opened = Box::pin(self.open()).await.ok_or_log("a reader has lost its source");
+                opened.map_or(ReadStep::Lost, |()| ReadStep::Again)
             }
             Source::Object { object, stays: stays @ false, .. } if object.is_revoked() => {
                 *stays = true;

@@ -11,6 +11,7 @@ use straightway_buffer::Reason;
 use straightway_cache::Object;
 use straightway_mirrors::Hasher;
 
+use super::error::SliceError;
 use crate::body::progress::new_damage_checksum;
 use crate::body::service::BodyService;
 use crate::logged::LoggedResult as _;
@@ -59,7 +60,7 @@ pub(super) async fn check(
     fill: Arc<SliceFill>,
 ) {
     let is_right = |hasher| bodies.verify(&request, hasher).is_ok();
-    let hashed = hash(&bodies, &request, &fill).await;
+    let hashed = hash(&bodies, &request, &fill).await.ok_or_log("a sliced body stays unverified");
     let verdict = match &hashed {
         Some((sums, newest_ms)) if sums.0.as_deref().is_none_or(is_right) => {
             if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
@@ -76,22 +77,24 @@ pub(super) async fn check(
     fill.update(|state| state.check = verdict);
 }
 
-/// Hashes all slices in order, or returns `None` if one cannot be read. The second value is the time (Unix milliseconds) when the newest
+/// Hashes all slices in order. The second value is the time (Unix milliseconds) when the newest
 /// slice was stored, or `None` if any slice is not stored.
 async fn hash(
     bodies: &BodyService,
     request: &ProxyRequest,
     fill: &SliceFill,
-) -> Option<(Sums, Option<u64>)> {
+) -> Result<(Sums, Option<u64>), SliceError> {
     let body = &fill.body;
     let store = bodies.store.uncounted();
-    let mut unused = Some(request.hasher(body.head.headers(), Some(body.len))?);
+    let hasher = request.hasher(body.head.headers(), Some(body.len));
+    let mut unused = Some(hasher.ok_or(SliceError::NoDigest)?);
     let is_copy = bodies.origins.has_other_owner(request);
     let mut sums = new_background_hasher(unused.take_if(|_| !is_copy));
     let mut newest_ms = Some(0);
     let mut index = 0;
     while index < body.slice_count() {
-        let (kept, object) = wait_for_slice(bodies, &store, fill, index).await?;
+        let (kept, object) =
+            wait_for_slice(bodies, &store, fill, index).await.ok_or(SliceError::Missing)?;
         if unused.is_some() && !object.as_ref().is_some_and(|slice| is_slice_verified(body, slice))
         {
             sums = new_background_hasher(unused.take());
@@ -99,16 +102,15 @@ async fn hash(
         } else {
             newest_ms =
                 newest_ms.zip(object.as_ref()).map(|(ms, slice)| ms.max(slice.meta().stored_ms));
-            let added = match kept {
-                Some(kept) => add_arrived(&mut sums, &kept).await,
-                None => add_stored(bodies, &mut sums, &object?).await,
-            };
-            added.ok_or_log("a slice cannot be hashed, so its body stays unverified")?;
+            match kept {
+                Some(kept) => add_arrived(&mut sums, &kept).await?,
+                None => add_stored(bodies, &mut sums, &object.ok_or(SliceError::Missing)?).await?,
+            }
             index += 1;
         }
         fill.update(|state| state.check = DigestCheck::At(index));
     }
-    Some((sums.finish().await.ok_or_log("a sliced body cannot be hashed")?, newest_ms))
+    Ok((sums.finish().await?, newest_ms))
 }
 
 fn new_background_hasher(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {

@@ -16,6 +16,7 @@
 //! The head records until when the checked slices were stored, so a slice that is fetched again counts as unverified.
 mod digest;
 mod driver;
+pub(crate) mod error;
 mod interest;
 pub(crate) mod reader;
 mod request;

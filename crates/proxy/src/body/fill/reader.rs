@@ -10,9 +10,9 @@ use straightway_cache::Object;
 use tokio::time::timeout;
 
 use super::digest;
+use super::error::SliceError;
 use super::interest::FillEnrolment;
 use crate::body::service::BodyService;
-use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
@@ -92,13 +92,13 @@ impl SliceReader {
         }
     }
 
-    /// Determines the source of `range` before the response begins. Returns `None` if the range cannot be completed. Pass `has_asked` if
+    /// Determines the source of `range` before the response begins. Fails if the range cannot be completed. Pass `has_asked` if
     /// the origin has already confirmed this version during the current request.
     pub(crate) async fn prepare(
         &mut self,
         range: &Range<u64>,
         has_asked: bool,
-    ) -> Option<SliceSource> {
+    ) -> Result<SliceSource, SliceError> {
         let running = self.bodies.fills.find(self.body.slices.number).await;
         if let Some(fill) = &running {
             self.wait_for_commits(fill).await;
@@ -117,11 +117,11 @@ impl SliceReader {
             if has_digest && !self.trusts_head {
                 self.enrol();
             }
-            return Some(SliceSource::Cache);
+            return Ok(SliceSource::Cache);
         };
         // A signed request cannot ask for a slice, and the origin may send less of its own range than the head would promise.
         if self.request.directives().only_if_cached || self.request.is_signed {
-            return None;
+            return Err(SliceError::Missing);
         }
         let (unasked, unanswered, has_stream, arrived) =
             running.map_or((Some(first), None, false, 0), |fill| {
@@ -149,7 +149,7 @@ impl SliceReader {
             && range.end < self.body.len;
         if range.end - range.start <= SHORT_RANGE_BYTES && is_far && !goes_on {
             self.enrol().outlives_reader = true;
-            return Some(SliceSource::Passed);
+            return Ok(SliceSource::Passed);
         }
         self.enrol();
         // Once a client has the stored slices, another version could only cut its download. A stream brings the rest of this one.
@@ -161,7 +161,7 @@ impl SliceReader {
             self.confirm_version(index).await?;
         }
         let is_joined = unasked.is_none() || has_stream && self.is_whole;
-        Some(if is_joined && !has_asked { SliceSource::Joined } else { SliceSource::Origin })
+        Ok(if is_joined && !has_asked { SliceSource::Joined } else { SliceSource::Origin })
     }
 
     /// Waits for fully received slices to be committed to the cache, so that a client's repeated request is a hit.
@@ -199,18 +199,23 @@ impl SliceReader {
         self.pinned.iter().all(|slice| is_slice_verified(&self.body, slice))
     }
 
-    /// Fetches a missing slice to learn whether the origin still has this version. `None` if the origin's ranges are
+    /// Fetches a missing slice to learn whether the origin still has this version. Fails if the origin's ranges are
     /// unusable or the disk is stalled.
-    async fn confirm_version(&self, index: u64) -> Option<()> {
+    async fn confirm_version(&self, index: u64) -> Result<(), SliceError> {
         let probe =
             FillEnrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
         let opened = timeout(CONFIRM_TIMEOUT, self.fetch(&probe.fill, index)).await;
-        if matches!(opened, Ok(Some(_))) {
-            return Some(());
+        if matches!(opened, Ok(Ok(_))) {
+            return Ok(());
         }
         // While the origin is only unavailable, the stored slices are still of use.
-        let are_ranges_useless = probe.fill.state.lock().schedule.are_ranges_useless();
-        (!are_ranges_useless && !self.bodies.store.is_stalled()).then_some(())
+        if probe.fill.state.lock().schedule.are_ranges_useless() {
+            return Err(SliceError::UselessRanges);
+        }
+        if self.bodies.store.is_stalled() {
+            return Err(SliceError::Stalled);
+        }
+        Ok(())
     }
 
     /// Returns the store to read slices from. Hit counting is off for internal reads of a striped body, such as prefetches.
@@ -239,8 +244,8 @@ impl SliceReader {
         self.is_whole && !self.trusts_head && digest::is_expected(&self.request, &self.body)
     }
 
-    /// Opens the slice that contains `offset`, and returns it with its start offset. `None` if the slice is unavailable.
-    pub(crate) async fn open(&mut self, offset: u64) -> Option<(OpenSlice, u64)> {
+    /// Opens the slice that contains `offset`, and returns it with its start offset.
+    pub(crate) async fn open(&mut self, offset: u64) -> Result<(OpenSlice, u64), SliceError> {
         let index = offset / self.body.slices.len;
         self.rest.start = index;
         let stored = match self.pinned.pop_front() {
@@ -254,7 +259,7 @@ impl SliceReader {
         if (self.trusts_head || self.request.needs_verified)
             && !stored.as_ref().is_some_and(|slice| is_slice_verified(&self.body, slice))
         {
-            return None;
+            return Err(SliceError::Unverified);
         }
         if let Some(enrolment) = &self.enrolment {
             enrolment.move_to(index);
@@ -268,7 +273,7 @@ impl SliceReader {
             };
             timeout(self.request.route.settings.response_timeout, fill.wait_until(is_near))
                 .await
-                .ok_or_log("the digest check does not keep up with a reader")?;
+                .map_err(|_| SliceError::CheckTooSlow)?;
         }
         let slice = if let Some(object) = stored {
             OpenSlice::Stored(object)
@@ -277,19 +282,17 @@ impl SliceReader {
             let settings = &self.request.route.settings;
             let limit =
                 settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
-            timeout(limit, self.fetch(&fill, index))
-                .await
-                .ok_or_log("a slice does not arrive")??
+            timeout(limit, self.fetch(&fill, index)).await.map_err(|_| SliceError::TimedOut)??
         };
         self.rest.start = index + 1;
         if !self.pinned.is_empty() {
             self.pin_ahead().await;
         }
-        Some((slice, self.body.slice_range(index).start))
+        Ok((slice, self.body.slice_range(index).start))
     }
 
-    /// Waits for `fill` to provide slice `index`, for which the reader must be registered. Returns `None` if the download fails.
-    async fn fetch(&self, fill: &SliceFill, index: u64) -> Option<OpenSlice> {
+    /// Waits for `fill` to provide slice `index`, for which the reader must be registered.
+    async fn fetch(&self, fill: &SliceFill, index: u64) -> Result<OpenSlice, SliceError> {
         // An earlier failure may have been for another reader, or long ago.
         let mut outdated = SliceState::Failed;
         for _ in 0..MAX_ATTEMPTS {
@@ -313,15 +316,15 @@ impl SliceReader {
                 }
             });
             outdated = match found.await {
-                Ok(slice) => return Some(slice),
-                Err(SliceState::Failed) => return None,
+                Ok(slice) => return Ok(slice),
+                Err(SliceState::Failed) => return Err(SliceError::DownloadFailed),
                 Err(state) => state,
             };
             if let Some(object) = self.store().open_slice(&self.body, index).await {
-                return Some(OpenSlice::Stored(object));
+                return Ok(OpenSlice::Stored(object));
             }
         }
-        None
+        Err(SliceError::Lost)
     }
 
     fn fill(&self) -> Option<&Arc<SliceFill>> {
