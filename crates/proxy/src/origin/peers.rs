@@ -24,7 +24,7 @@ use crate::clock::now_ms;
 use crate::redact::redacted;
 use crate::request::stripe::OPTIONAL_HEADER;
 use crate::route::{OriginAddress, Route, RouteSettings};
-use crate::upstream::{MemberIdentity, OriginBody, OriginClient, RequestBody};
+use crate::upstream::{MemberIdentity, OriginBody, OriginClient, OriginError, RequestBody};
 
 /// The header that marks a request from another cluster member, so that it is not forwarded to a third member. Its value authenticates the
 /// sender.
@@ -400,20 +400,19 @@ impl MemberIdentity for PeerIdentity {
     }
 }
 
-/// Sends an `only-if-cached` request to a member. Returns `None` if the request fails, the member has no such response, or the member may
-/// have missed a purge.
+/// Sends an `only-if-cached` request to a member. Returns `None` if the member has no such response, or may have missed a purge.
 pub(crate) async fn ask_stored(
     members: &Peers,
     client: &OriginClient,
     (member, way): &(u64, Route),
     mut outgoing: Request<RequestBody>,
-) -> Option<Response<OriginBody>> {
+) -> Result<Option<Response<OriginBody>>, OriginError> {
     members.wait_for_connection(*member).await;
     let client = members.authenticate_to(client, *member, outgoing.headers_mut());
     outgoing.headers_mut().insert(OPTIONAL_HEADER, HeaderValue::from_static("1"));
-    let mut response = client.send(way, outgoing).await.ok()?;
+    let mut response = client.send(way, outgoing).await?;
     let is_found = response.status().as_u16() < 400 && response.status() != StatusCode::NO_CONTENT;
-    (is_found && !members.may_be_purged(response.headers_mut())).then_some(response)
+    Ok((is_found && !members.may_be_purged(response.headers_mut())).then_some(response))
 }
 
 /// Purges a key or prefix on all members, retrying until the purge succeeds or this member stops.

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::membership::Membership;
 use super::peers::{Peers, ask_stored};
 use super::response::OriginResponse;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::stripe::{STRIPE_ROLE_HEADER, StripeRole};
 use crate::route::{Route, RouteSettings};
@@ -206,7 +207,9 @@ impl OriginService {
             outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
             let requested = now();
             let answer = ask_stored(members, client, &member, outgoing);
-            if let Ok(Some(response)) = timeout(MEMBER_LOOKUP_TIMEOUT, answer).await {
+            let answer =
+                timeout(MEMBER_LOOKUP_TIMEOUT, answer).await.unwrap_or(Err(OriginError::TimedOut));
+            if let Some(response) = answer.ok_or_log("a member's copy is unavailable").flatten() {
                 let response = OriginResponse::new(request, response, requested, Some(member.0));
                 // The transfer must not end because that member is not the owner.
                 return Some(OriginResponse { owner: None, ..response });

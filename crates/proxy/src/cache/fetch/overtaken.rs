@@ -2,6 +2,7 @@
 //!
 //! That may be the only copy, and the fetch has not seen it. So it must not be removed, nor give way to an error or to a head whose
 //! slices have yet to come.
+use straightway_cache::CacheError;
 use straightway_caching::Stored;
 
 use super::OriginFetch;
@@ -43,14 +44,15 @@ impl OriginFetch {
         }
     }
 
-    /// Stores the head of a sliced response. Returns `None` if the key was purged, another task stored a kept response first, or the cache
-    /// fails.
+    /// Stores the head of a sliced response. Returns `None` if the key was purged, or another task may have stored a kept response first.
     pub(super) async fn store_head(
         &mut self,
         head: &Stored,
         slices: SliceLayout,
-    ) -> Option<StoredResponse> {
-        let mark = self.register_as_writer(head).map(LeaderGuard::purge_mark)?;
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        let Some(mark) = self.register_as_writer(head).map(LeaderGuard::purge_mark) else {
+            return Ok(None);
+        };
         let bodies = &self.cache.bodies;
         let mut turn = None;
         if bodies.store.is_kept(self.request.key()) {
@@ -62,14 +64,14 @@ impl OriginFetch {
             if turn.is_none() {
                 // As after a purge, the followers look again, and the URL is not blamed.
                 mark.purge();
-                return None;
+                return Ok(None);
             }
         }
         let stored =
             bodies.store.store_head(&self.request, head, slices, || mark.is_purged()).await;
         drop(turn);
-        let entry = stored.ok_or_log("the head of a sliced body cannot be stored")??;
+        let Some(entry) = stored? else { return Ok(None) };
         self.replace_stale(&entry.object.meta().key).await;
-        Some(entry)
+        Ok(Some(entry))
     }
 }

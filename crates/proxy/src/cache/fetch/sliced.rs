@@ -8,6 +8,7 @@ use super::OriginFetch;
 use super::step::{FetchStep, FirstBytes};
 use crate::body::fill;
 use crate::cache::response::CacheResult;
+use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::reason::served::Served;
@@ -83,7 +84,11 @@ impl OriginFetch {
         };
         let _announced = cache.bodies.fills.announce(slices.number);
         let transient = excess.map(|_| cache.store.transient.add(slices));
-        let stored = self.store_head(&head, slices).await;
+        let stored = self
+            .store_head(&head, slices)
+            .await
+            .ok_or_log("the head of a sliced body cannot be stored")
+            .flatten();
         let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced_body()?, entry)))
         else {
             return Err(Box::new(response));

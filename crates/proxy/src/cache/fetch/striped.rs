@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
+use straightway_cache::CacheError;
 use straightway_caching::{Storable, Stored};
 use tokio::time::timeout;
 
@@ -13,6 +14,7 @@ use super::step::{FetchStep, ObtainedResponse};
 use super::{OriginFetch, OwnerRole};
 use crate::body::fallback::OriginFallback;
 use crate::cache::response::CacheResult;
+use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::reason::Reason;
@@ -149,10 +151,14 @@ impl OriginFetch {
         let fallback = OriginFallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));
         let probes = (1..=RANGE_PROBE_COUNT)
             .map(|index| probe_range_support(&fallback, index * stripes.slice_len));
-        if timeout(PROBE_TIMEOUT, join_all(probes)).await.ok()?.contains(&false) {
+        let probed = timeout(PROBE_TIMEOUT, join_all(probes)).await;
+        if probed.ok_or_log("the origin does not answer the test ranges")?.contains(&false) {
             return None;
         }
-        let entry = self.store_striped_head(&fallback.head, stripes).await?;
+        let entry = self
+            .store_striped_head(&fallback.head, stripes)
+            .await
+            .ok_or_log("the head of a striped body cannot be stored")??;
         let status = self.cache_status(status);
         let reason = Reason::for_fetched(&request, self.why, &entry.head);
         self.publish(FetchState::Stored(entry.clone().into(), status));
@@ -182,7 +188,10 @@ impl OriginFetch {
             Ok(Storable::Whole(head))
                 if self.guard.is_some() && self.owner != OwnerRole::Relays =>
             {
-                self.store_striped_head(&head, stripes).await
+                self.store_striped_head(&head, stripes)
+                    .await
+                    .ok_or_log("the head of a striped body cannot be stored")
+                    .flatten()
             }
             _ => None,
         };
@@ -207,13 +216,12 @@ impl OriginFetch {
         &mut self,
         head: &Stored,
         stripes: StripeLayout,
-    ) -> Option<StoredResponse> {
+    ) -> Result<Option<StoredResponse>, CacheError> {
         let bodies = self.cache.bodies.clone();
-        let slices =
-            SliceLayout { len: stripes.slice_len, ..bodies.store.new_slice_layout(true).ok()? };
-        let entry = self.store_head(head, slices).await?;
+        let slices = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slice_layout(true)? };
+        let Some(entry) = self.store_head(head, slices).await? else { return Ok(None) };
         bodies.refusals.forget(&self.request);
-        Some(entry)
+        Ok(Some(entry))
     }
 }
 

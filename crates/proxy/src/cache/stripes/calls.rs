@@ -9,6 +9,7 @@ use http::header::{CACHE_CONTROL, RANGE};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use serde::{Deserialize, Serialize};
+use straightway_cache::CacheError;
 use straightway_caching::Stored;
 use tokio::time::timeout;
 
@@ -17,15 +18,20 @@ use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::checksums::SliceSum;
+use crate::logged::LoggedResult as _;
+use crate::origin::error::MemberError;
 use crate::origin::peers::ask_stored;
 use crate::ranges::range_field;
+use crate::redact::redacted;
 use crate::request::ProxyRequest;
 use crate::request::stripe::{STRIPE_ROLE_HEADER, StripeLayout, StripeRole};
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
+use crate::store::error::StoreError;
 use crate::store::held::HeldSlices;
 use crate::store::stored_response::{SlicedBody, StoredResponse};
 use crate::store::verified::stored_sum;
+use crate::upstream::OriginError;
 
 /// How long a member may take to answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -132,14 +138,15 @@ impl HttpCache {
             let answer = async {
                 let outgoing = call.to_member(&call.as_outgoing());
                 let response = ask_stored(members, client, &member, outgoing).await?;
-                let body = response
-                    .headers()
-                    .contains_key(STRIPE_ROLE_HEADER)
-                    .then(|| response.into_body())?;
-                let bytes = Limited::new(body, MAX_ANSWER_BYTES).collect().await.ok()?.to_bytes();
-                Some(CallAnswer { member: Some(member.0), ..serde_json::from_slice(&bytes).ok()? })
+                let response =
+                    response.filter(|response| response.headers().contains_key(STRIPE_ROLE_HEADER));
+                let Some(response) = response else { return Ok(None) };
+                let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES);
+                let bytes = body.collect().await.map_err(OriginError::Broken)?.to_bytes();
+                Ok(Some(CallAnswer { member: Some(member.0), ..serde_json::from_slice(&bytes)? }))
             };
-            timeout(limit, answer).await.ok()?
+            let answer = timeout(limit, answer).await.unwrap_or(Err(MemberError::Unanswered));
+            answer.ok_or_log("a member does not report on a striped body")?
         });
         let of_others = join_all(of_others);
         let local = is_chosen(None).then_some(call);
@@ -186,7 +193,8 @@ impl HttpCache {
 
         match call.stripe {
             StripeRole::Survey | StripeRole::Checksums => {
-                return self.report_held_slices(call, body).await;
+                let report = self.report_held_slices(call, body).await;
+                return report.ok_or_log("the held slices cannot be reported")?;
             }
             StripeRole::RightSums => {
                 let held = store.held_slices(&body);
@@ -211,29 +219,30 @@ impl HttpCache {
         None
     }
 
+    /// Lists the slices that this member holds. Returns `None` to a warming call if they are not durable.
     async fn report_held_slices(
         &self,
         call: &ProxyRequest,
         body: SlicedBody,
-    ) -> Option<CallAnswer> {
+    ) -> Result<Option<CallAnswer>, StoreError> {
         let store = &self.store;
         drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
         let held = store.held_slices(&body);
         if call.is_warming() {
             store.favor_slices(&body, &held);
             if !store.flush().await {
-                return None;
+                return Ok(None);
             }
         }
         let mut unverified = None;
         if call.stripe == StripeRole::Checksums {
-            let slices = store.unverified_slices(&body).await.ok()?;
+            let slices = store.unverified_slices(&body).await?;
             if let Some(&(until_ms, _)) = slices.get(SUMS_PER_CALL - 1).or(slices.last()) {
                 unverified = Some(Box::pin(self.checksums(&body, until_ms)).await?);
             }
         }
         let rank = self.digest_check_rank(call, &body, &held);
-        Some(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
+        Ok(Some(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None }))
     }
 
     /// Returns this member's priority for hashing the body. `None` unless `call` asks for checksums and a local digest check is running.
@@ -255,23 +264,33 @@ impl HttpCache {
         })
     }
 
-    async fn checksums(&self, body: &SlicedBody, until_ms: u64) -> Option<UnverifiedSlices> {
+    async fn checksums(
+        &self,
+        body: &SlicedBody,
+        until_ms: u64,
+    ) -> Result<UnverifiedSlices, StoreError> {
         // A slice gets its time before it is committed, so an older one may still appear.
-        timeout(STORE_TIMEOUT, self.wait_for_slices(body, false)).await.ok()?;
+        timeout(STORE_TIMEOUT, self.wait_for_slices(body, false))
+            .await
+            .map_err(|_| CacheError::Stalled)?;
         let store = self.store.uncounted();
         let mut sums = Vec::new();
-        let slices = store.unverified_slices(body).await.ok()?;
+        let slices = store.unverified_slices(body).await?;
         let count = slices.partition_point(|(stored_ms, _)| *stored_ms <= until_ms);
         for &(_, index) in &slices[..count] {
-            let slice = store.pin_slice(body, index).await?;
-            let sum = match stored_sum(&slice) {
-                Some(sum) => sum,
-                None => self.compute_slice_checksum(StoredResponse::from_object(slice)?).await?,
+            let unreadable =
+                || StoreError::Unreadable(redacted(&body.slice_key(index)).into_owned());
+            let slice = store.pin_slice(body, index).await.ok_or_else(unreadable)?;
+            let sum = if let Some(sum) = stored_sum(&slice) {
+                sum
+            } else {
+                let slice = StoredResponse::from_object(slice).ok_or_else(unreadable)?;
+                self.compute_slice_checksum(slice).await.ok_or_else(unreadable)?
             };
-            sums.push((usize::try_from(index).ok()?, sum));
+            sums.push((usize::try_from(index).map_err(|_| unreadable())?, sum));
         }
         let is_last = count == slices.len();
-        Some(UnverifiedSlices { number: body.slices.number, until_ms, sums, is_last })
+        Ok(UnverifiedSlices { number: body.slices.number, until_ms, sums, is_last })
     }
 
     /// Computes a slice's checksum by reading it. Used for slices stored without a checksum.

@@ -24,6 +24,7 @@ use super::verified::VerifiedRead;
 use crate::body::fallback::OriginFallback;
 use crate::body::fill::reader::RANGE_DIGEST_TIMEOUT;
 use crate::checksums::SliceSum;
+use crate::logged::LoggedResult as _;
 use crate::request::WARMING;
 use crate::request::mirrored::DIGEST_HEADER;
 use crate::request::stripe::StripeRole;
@@ -321,7 +322,7 @@ impl CheckTask {
             let (answers, reported) = self.checksums_in_turn().await?;
             // A member of an earlier version reports no checksums.
             if round == 0 && is_unhashed && !reported.is_whole() {
-                self.hash().await?;
+                self.hash().await.ok_or_log("a striped body stays unverified")?;
             }
             let mut is_done = true;
             for CallAnswer { unverified, member, .. } in answers {
@@ -373,7 +374,7 @@ impl CheckTask {
 
     async fn compare_checksums(&self, slices: &UnverifiedSlices) -> Option<()> {
         if self.progress.borrow().right_sums.is_none() {
-            self.hash().await?;
+            self.hash().await.ok_or_log("a striped body stays unverified")?;
         }
         let right = self.progress.borrow().right_sums.clone()?;
         if slices.sums.iter().all(|(index, sum)| right.get(*index) == Some(sum)) {
@@ -386,22 +387,29 @@ impl CheckTask {
     }
 
     /// Reads the whole body from the members, and hashes it off the network thread.
-    async fn hash(&self) -> Option<()> {
-        let mut sums = BodySums::background_hasher(&self.source)?.in_long_batches();
+    async fn hash(&self) -> Result<(), OriginError> {
+        let sums = BodySums::background_hasher(&self.source)
+            .ok_or_else(|| OriginError::Refused("it promises no digest".into()))?;
+        let mut sums = sums.in_long_batches();
         let stripes = self.source.stripes;
         let mut at = 0;
         while at < stripes.len {
             let end = stripes.len.min(at.saturating_add(stripes.slice_len));
-            let mut slice = Box::pin(self.source.open(&(at..end), false)).await.ok()?;
-            while let Some(bytes) = slice.next().await.transpose().ok()? {
+            let mut slice =
+                Box::pin(self.source.open(&(at..end), false)).await.map_err(OriginError::broken)?;
+            while let Some(bytes) = slice.next().await.transpose().map_err(OriginError::broken)? {
                 at += bytes.len() as u64;
-                sums.update(bytes).await.ok()?;
+                sums.update(bytes).await.map_err(OriginError::broken)?;
             }
             if at != end {
-                return None;
+                return Err(OriginError::broken("a slice has the wrong length"));
             }
         }
-        sums.finish().await.ok()?.check_digest(&self.source, &self.progress).await.ok()
+        sums.finish()
+            .await
+            .map_err(OriginError::broken)?
+            .check_digest(&self.source, &self.progress)
+            .await
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::header::{ACCEPT_ENCODING, CACHE_CONTROL, IF_RANGE, PRAGMA, RANGE, VIA};
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored};
+use thiserror::Error;
 
 use crate::body::delivery::stream::Delivery;
 use crate::body::fallback::OriginFallback;
@@ -44,11 +45,13 @@ pub(super) struct StripeSource {
 }
 
 /// Why no member has sent a slice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(super) enum SliceRefusal {
     /// The file has changed or no longer exists at the origin.
+    #[error("the origin no longer has this version")]
     Outdated,
     /// The origin or a member has failed, or has refused this request.
+    #[error("no member sends a slice")]
     Unavailable,
 }
 
