@@ -440,6 +440,7 @@ impl MirrorService {
             .ok_or_log("a new index cannot be opened")?;
         let document = collect(index.body).await.ok_or_log("a new index cannot be read")?;
         let members: Arc<[IndexMember]> = preset.members(&page.path, &document).into();
+        drop(document);
         let key = (route_and_credentials(client), &page.path);
         let former = self.versions.members.get(key).map(|(former, _)| former).unwrap_or_default();
         self.versions.members.insert(key, members.clone());
