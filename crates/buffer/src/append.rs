@@ -8,9 +8,9 @@ use crate::raw::buf_mut::{FixedBuffer, fixed_buf_mut};
 use crate::store::BlockStore;
 use crate::write::fixed_write;
 
-/// A pooled buffer that only grows at its end, so its filled bytes can be shared at any time. Readers get each piece from a socket at
-/// once, and the full buffer is still one aligned slice for `O_DIRECT`. It returns to its pool when its owner and all readers have
-/// dropped it.
+/// An append-only pooled buffer whose filled bytes can be shared while the rest is still being written. Data from a socket can thus go to
+/// readers as it arrives, and later to disk as one aligned `O_DIRECT` write. The buffer returns to its pool when the writer and all readers
+/// have dropped it.
 ///
 /// ```
 /// use std::io::Read as _;

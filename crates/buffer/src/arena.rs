@@ -66,8 +66,8 @@ impl Arena {
         Ok(())
     }
 
-    /// Fails if the arena already has as many packets as its capacity in bytes. Without this limit, empty packets could be added
-    /// indefinitely.
+    /// Limits the number of packets to one per byte of capacity, so that empty packets cannot be added indefinitely. `len` is used only in
+    /// the error.
     fn check_count(&self, len: usize) -> Result<(), BufferError> {
         let capacity = self.buffer.capacity();
         if self.ends.len() < capacity {

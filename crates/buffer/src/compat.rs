@@ -1,7 +1,7 @@
-//! The names that the design documents use, in one place.
+//! Exports this crate's API under the names used in the project's design documents.
 //!
-//! Most are the crate's own items. The rest of the crate needs none of the others: a buffer returns to its pool when it is dropped, and
-//! [`BufferPool::stats`](crate::BufferPool::stats) counts for all pools.
+//! Most items are re-exports. The rest exist only for compatibility: explicit deallocation is unnecessary because a dropped buffer returns
+//! to its pool, and [`BufferPool::stats`](crate::BufferPool::stats) provides the statistics of every pool.
 //!
 //! ```
 //! use straightway_buffer::compat::buffer_pool::{get_buffer, return_buffer};
@@ -35,7 +35,8 @@ pub mod buffer_pool {
 
 /// An alias of [`crate::PooledBuffer`] for code that expects a lifetime parameter. The lifetime has no effect, because a buffer may outlive
 /// its pool.
-// Written as a projection, because a plain alias would leave the lifetime of `struct Held<'a>(PooledBuffer<'a>)` unused, which is an error.
+// The alias goes through `Deref::Target` so that it uses `'a`. With a plain alias, `struct Held<'a>(PooledBuffer<'a>)` would fail to
+// compile with an unused lifetime.
 pub type PooledBuffer<'a> = <&'a crate::pooled::PooledBuffer as Deref>::Target;
 
 /// The state of a [`MemoryPool`], from [`MemoryPool::get_stats`].

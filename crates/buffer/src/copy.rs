@@ -1,4 +1,4 @@
-//! The only function that copies bytes on a data path, and its counters, which show how much is really "zero copy".
+//! Counts the bytes that are copied on data paths, to show how close they come to zero copy.
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Why bytes were copied.
@@ -15,8 +15,8 @@ pub enum Reason {
     Relocate,
     /// An object was copied into a buffer so that it can be encrypted.
     Encrypt,
-    /// Bytes were copied into or out of a buffer through a
-    /// [`ZeroCopyBuffer`](crate::ZeroCopyBuffer), or into one through `io::Write`.
+    /// Bytes were read from or written to a [`ZeroCopyBuffer`](crate::ZeroCopyBuffer), or were written to another buffer through
+    /// `io::Write`.
     Cursor,
     /// Short messages were concatenated into one buffer that all their readers share.
     Gather,
@@ -61,7 +61,7 @@ pub fn copy_counted(dst: &mut [u8], src: &[u8], reason: Reason) -> usize {
     len
 }
 
-/// Counts bytes that a system call copied into user space.
+/// Adds `len` bytes to the copy statistics under `reason`. Use it for copies made without `copy_counted`, for example by a system call.
 pub fn count_copied(len: usize, reason: Reason) {
     COPIED[reason as usize].fetch_add(len as u64, Ordering::Relaxed);
 }

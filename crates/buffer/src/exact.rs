@@ -6,8 +6,8 @@ use crate::pool::BufferPool;
 
 /// A pool of [`ZeroCopyBuffer`]s of exactly the size that is asked for.
 ///
-/// The pool keeps memory in classes of powers of two. If it kept buffers by their exact size, those of rare sizes would
-/// stay idle for ever. The caller still sees a buffer of the exact size.
+/// Internally, allocations are rounded up to powers of two, because buffers pooled by exact size would stay idle forever if that size is
+/// rare. The caller still sees a buffer of the exact size.
 #[derive(Debug, Clone)]
 pub struct MemoryPool {
     pub(crate) pool: BufferPool,

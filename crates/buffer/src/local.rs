@@ -58,7 +58,8 @@ pub(crate) fn refill(pool: &Arc<BlockStore>, class: usize) -> Result<Option<Idle
     if !pool.has_thread_caches() {
         return Err(NoCache);
     }
-    // Registers `END`, which empties the caches. It fails in a thread that is ending and has emptied them already.
+    // Accessing `END` registers its destructor, which empties the caches at thread exit. The access fails if that has already happened, and
+    // then no new cache may be created.
     END.try_with(|_| ()).map_err(|_| NoCache)?;
     let taken = CACHES.try_with(|caches| {
         let mut caches = caches.try_borrow_mut().map_err(|_| NoCache)?;
@@ -79,7 +80,8 @@ pub(crate) fn refill(pool: &Arc<BlockStore>, class: usize) -> Result<Option<Idle
 /// closed, or if the pool requires blocks to be zeroed.
 #[inline]
 pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
-    // Owned outside the closure, because the closure is dropped without a call if the thread's cell is gone.
+    // Keep the block outside the closure. If the thread-local is already destroyed, `try_with` drops the closure without calling it, which
+    // would drop the block too.
     let mut block = Some(block);
     let put = CACHES.try_with(|caches| {
         let mut caches = caches.try_borrow_mut().ok()?;
@@ -101,15 +103,15 @@ pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
     block.map_or(Ok(()), Err)
 }
 
-/// The slow path of [`put`]: if the thread's cache is full, first moves blocks to the shared store. The caller has already zeroed `block`
-/// if the pool requires that.
+/// Puts `block` into this thread's cache after the fast path, [`put`], has failed. A full cache first moves blocks to the shared store.
+/// Returns the block as `Err` if it cannot be cached. The caller must already have zeroed `block` if the pool requires that.
 #[cold]
 pub(crate) fn put_slow(pool: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
     let mut block = Some(block);
     let put = CACHES.try_with(|caches| {
         let mut caches = caches.try_borrow_mut().ok()?;
         if pool.is_closed() {
-            // No buffer is acquired from a closed pool.
+            // Drop the caches of closed pools, because their blocks will never be acquired again.
             caches.retain(|cache| !cache.pool.is_closed());
             return None;
         }
@@ -134,7 +136,7 @@ pub(crate) fn flush(pool: &Arc<BlockStore>) {
             caches.retain(|cache| !Arc::ptr_eq(&cache.pool, pool) && !cache.pool.is_closed());
         }
     });
-    // A thread that is ending has flushed already.
+    // Ignore the error. It means that the thread is exiting, and its caches have been flushed already.
     flushed.unwrap_or_default();
 }
 
@@ -209,7 +211,8 @@ impl Magazine {
 impl Drop for Cache {
     fn drop(&mut self) {
         let pool = &self.pool;
-        // Counted as the store's before the lease ends, so that the bytes are counted at every moment.
+        // Add the cached blocks to the store's idle total before releasing this cache's budget, so that they count against the idle-memory
+        // limit at every moment.
         let blocks = || self.magazines.iter().flat_map(|magazine| &magazine.blocks);
         pool.add_idle_bytes(blocks().map(|block| block.size_bytes() as u64).sum());
         pool.release_cache_budget();

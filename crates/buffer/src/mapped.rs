@@ -104,7 +104,7 @@ impl MappedBuffer {
     pub fn prefault(&mut self) {
         for page in self.chunks_mut(MIN_PAGE_BYTES) {
             if let Some(first) = page.first_mut() {
-                // Read and written back, or the compiler would see that nothing changes.
+                // Write the byte back to fault the page in. `black_box` stops the compiler from removing a write that changes nothing.
                 *first = std::hint::black_box(*first);
             }
         }

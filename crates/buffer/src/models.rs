@@ -1,5 +1,5 @@
-//! The pool and its blocks in every interleaving of two threads: no block has two owners, none returns twice, and all
-//! reads end before the next owner writes.
+//! Loom models that check the pool in every interleaving of two threads: no block has two owners, no block is returned twice, and all reads
+//! end before the next owner writes.
 //!
 //! ```sh
 //! RUSTFLAGS="--cfg loom" CARGO_TARGET_DIR=target/loom cargo test --release --lib --package straightway-buffer
@@ -95,6 +95,6 @@ fn a_buffer_that_returns_while_its_pool_closes_is_freed() {
         let other = thread::spawn(move || drop(buffer));
         drop(pool);
         other.join().expect("content");
-        // Loom counts `Arc`s, and fails the model if the block still referred to the pool's store.
+        // No assertion is needed. A leaked block would keep its `Arc` of the pool's store, and loom fails a model that leaks an `Arc`.
     });
 }

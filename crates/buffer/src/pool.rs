@@ -15,9 +15,9 @@ use crate::store::{AcquireMode, BlockStore, IdleBlock};
 use crate::sync::Arc;
 use crate::watch::LeakReport;
 
-/// A pool of buffers in size classes. Clones share it, and buffers may outlive it. After the last clone is dropped, the
-/// idle buffers in another thread's cache are freed when that thread ends, returns a buffer of this pool, or first uses
-/// another pool.
+/// A pool of reusable buffers in size classes. Clones share the pool, and buffers may outlive it. Dropping the last clone does not
+/// immediately free the idle buffers in other threads' caches. Each thread frees those when it exits, returns a buffer of this pool, or
+/// first uses another pool.
 ///
 /// ```
 /// use straightway_buffer::{BufferPool, PoolConfig, Reason};
@@ -63,7 +63,7 @@ impl BufferPool {
             name,
             classes: vec![len],
             max_bytes_held,
-            // At a limit, the store would free its idle blocks, and a slab does not take them back.
+            // Set no total limit. At the limit, the store would free its idle blocks, and the huge-page slab cannot reuse freed memory.
             max_bytes: usize::MAX,
             thread_cache: 0,
             ..PoolConfig::tiered()
@@ -95,8 +95,9 @@ impl BufferPool {
         self.acquire_with_mode(len, AcquireMode::TryAcquire)
     }
 
-    /// Acquires a buffer to be filled with [`PooledBuffer::append_reserved`], without waiting. If `len` exceeds the largest size class,
-    /// allocates `len + slack` uninitialised bytes; such a buffer's capacity starts at 0 and grows with each append.
+    /// Acquires a buffer to be filled with [`PooledBuffer::append_reserved`], and never waits. If `len` exceeds the largest size class,
+    /// `len + slack` bytes are allocated without being zeroed. Only initialised bytes count as capacity, so that buffer's capacity starts
+    /// at 0 and grows with each append.
     #[doc(hidden)]
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn try_reserve(&self, len: usize, slack: usize) -> Result<PooledBuffer, BufferError> {
@@ -199,7 +200,7 @@ impl HomePool for BlockStore {
 
 #[cold]
 fn recycle_slow(mut block: IdleBlock) {
-    // Cloned, because the block may be freed below, with its reference to the pool.
+    // Clone the pool's `Arc`, because the block that holds it may be freed below.
     let Some(pool) = block.pool().cloned() else { return };
     if pool.config.wipe {
         block.wipe();

@@ -24,9 +24,8 @@ use crate::write::fixed_write;
 /// assert_eq!(&packet[..], b"headpayload");
 /// # Ok::<(), straightway_buffer::BufferError>(())
 /// ```
-// The order of the fields matters. The compiler writes and moves them as a pair of words and one word. If a processor
-// reads a pair of which only one word was just written, it waits for that write, for about as long as all of `acquire`
-// takes.
+// The field order avoids a store-forwarding stall. The compiler writes and moves this struct as a pair of words plus one word. Loading a
+// pair of which only one word was just written stalls for about as long as a whole `acquire` takes.
 #[derive(Debug)]
 #[repr(C)]
 pub struct PooledBuffer {

@@ -7,8 +7,8 @@ use bytes::{Buf, Bytes};
 use crate::pooled::PooledBuffer;
 use crate::store::{SharedBlock, UniqueBlock};
 
-/// Bytes shared by reference. Cloning, slicing and dropping allocate nothing, because the buffer's own record counts
-/// the readers. The buffer returns to its pool when the last reader is dropped, on any thread.
+/// An immutable, reference-counted slice of a buffer. Cloning, slicing and dropping allocate nothing, because every pooled buffer already
+/// has a reference count. The buffer returns to its pool when the last handle is dropped, on any thread.
 ///
 /// ```
 /// use straightway_buffer::{BufferPool, PoolConfig, Reason};

@@ -57,8 +57,8 @@ pub(crate) struct SharedCounts {
     pub(crate) oversize: AtomicU64,
 }
 
-/// Counters for one size class in one thread's cache. Only that thread writes them. The number of cached blocks is derived from the
-/// counters, so acquiring or returning a block updates only one.
+/// Counters for one size class in one thread's cache. Only that thread writes them. The number of cached blocks is computed from these
+/// counters instead of being stored, so acquiring or returning a block updates a single counter.
 #[derive(Debug, Default)]
 pub(crate) struct ClassCounts {
     /// Allocation size of each block of the class, in bytes.

@@ -1,7 +1,7 @@
 //! The store of idle blocks that all threads share, and the limits of a pool.
 //!
-//! Memory is counted when it is allocated and freed, idle memory when it enters or leaves the store. So both limits hold at
-//! every moment. They cover the memory of the buffers, but not the record of 64 bytes beside each, nor the allocator's headers.
+//! Total memory is counted when a block is allocated or freed, and idle memory when a block enters or leaves the store. The limits on both
+//! therefore hold at every moment. They cover the buffers' memory, but not each buffer's 64 bytes of metadata, nor the allocator's headers.
 use crate::class::SizeClasses;
 use crate::config::{Exhaustion, PoolConfig};
 use crate::error::BufferError;
@@ -174,14 +174,14 @@ impl BlockStore {
         }
         let (admitted, drained) = store.try_reserve(bytes as u64);
         if drained {
-            // Waiting threads may use the memory that was freed and is not needed here.
+            // The reservation freed idle blocks, perhaps more than this allocation needs. Wake the threads that wait for memory.
             store.waiting.wake();
         }
         if !admitted {
             match store.config.exhaustion {
                 Exhaustion::Allocate => store.add_existing_bytes(bytes as u64),
                 Exhaustion::Fail => return Err(store.exhausted_error()),
-                // Waiting is pointless if the limit can never admit this many bytes.
+                // Fail at once if the caller must not wait, or if the request alone exceeds the limit, so that waiting could never help.
                 Exhaustion::Wait(_)
                     if request != AcquireMode::Acquire || bytes > store.config.max_bytes =>
                 {
@@ -197,7 +197,7 @@ impl BlockStore {
         let align = store.classes.align();
         let usable = match (class, request) {
             (NO_CLASS, AcquireMode::TryReserve) => 0,
-            // A buffer without a class may use the rounded-up size.
+            // An oversize buffer belongs to no size class, so it may use its whole rounded-up allocation.
             (NO_CLASS, _) => bytes,
             _ => capacity,
         };
@@ -261,7 +261,7 @@ impl BlockStore {
     /// kind of block.
     pub(crate) fn add_idle(&self, block: IdleBlock) -> bool {
         let bytes = block.size_bytes() as u64;
-        // Counted before it is kept, so that the limit holds at every moment.
+        // Add the block's size to `held` before storing the block, so that the idle limit is never exceeded, even briefly.
         let limit = self.store_limit();
         let fit = |held: u64| held.checked_add(bytes).filter(|sum| *sum <= limit);
         let kept = self.idle.get(block.class()).is_some()
@@ -298,14 +298,14 @@ impl BlockStore {
         let Some(idle) = self.idle.get(block.class()) else { return };
         with(idle, |idle| idle.push(block));
         if self.is_closed() {
-            // The pool was closed meanwhile, and its own call to `drain` is over.
+            // The pool was closed concurrently, and its final `drain` may have missed this block, so drain again.
             self.drain();
         }
-        // A thread may have created its cache meanwhile, which lowers the limit of the store.
+        // Enforce the idle limit again, because another thread may have lowered it meanwhile by reserving budget for a new thread cache.
         self.shrink();
     }
 
-    /// Bytes that the shared store may hold.
+    /// Returns the maximum idle bytes in the shared store: `max_bytes_held` minus the budget reserved for thread caches.
     fn store_limit(&self) -> u64 {
         let leased = self.leased.load(Ordering::SeqCst);
         (self.config.max_bytes_held as u64).saturating_sub(leased)
@@ -314,7 +314,7 @@ impl BlockStore {
     /// Frees a block's memory.
     pub(crate) fn free(&self, block: IdleBlock) {
         let bytes = block.size_bytes() as u64;
-        // Freed before it is subtracted, so that the count is never too low.
+        // Free the memory before lowering the counters, so that they never understate the memory in use.
         drop(block);
         self.blocks.fetch_sub(1, Ordering::Relaxed);
         self.existing.fetch_sub(bytes, Ordering::SeqCst);

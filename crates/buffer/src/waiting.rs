@@ -21,8 +21,8 @@ impl WaitQueue {
         mut attempt: impl FnMut() -> Option<T>,
     ) -> Option<T> {
         let deadline = Instant::now().checked_add(at_most);
-        // Counted before the first attempt, with the lock held from there to the wait. A thread that returns a buffer
-        // after that attempt therefore sees the count, and can notify only once this thread waits.
+        // To avoid a lost wakeup, register as a waiter before the first attempt, and hold the lock until the wait. A thread that returns a
+        // buffer after the attempt then sees the waiter, and cannot notify before this thread is waiting.
         self.threads.fetch_add(1, Ordering::SeqCst);
         let mut guard = self.lock.lock();
         let result = loop {

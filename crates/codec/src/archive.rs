@@ -27,13 +27,14 @@ const _: () = assert!(
 /// The archived form of a type.
 pub type Archived<T> = <T as Archive>::Archived;
 
-/// A type that can be sent. The layout of a published name and version never changes. A changed type gets a new version.
+/// A message type that can be sent as an rkyv archive or as JSON. Once a version of the type is published, its layout must not change, so a
+/// changed type needs a new `VERSION`.
 ///
 /// A type may hold text, vectors, options, numbers, arrays, enums, maps and boxes, but no `Rc` or `Arc`.
 ///
-/// **Recursive types have a limit.** An archive with more levels than [`MAX_DEPTH`](crate::MAX_DEPTH) allows is
-/// [`CodecError::Invalid`] wherever this crate reads it. rkyv's own `access` and `from_bytes` have no limit, so nested
-/// input from a peer overflows their stack and aborts the process.
+/// **Recursive types have a depth limit.** This crate rejects an archive that nests deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows,
+/// with [`CodecError::Invalid`]. rkyv's own `access` and `from_bytes` have no limit, so deeply nested input from a peer would overflow the
+/// stack and abort the process.
 pub trait WireType:
     Archive<
         Archived: Portable
@@ -49,7 +50,8 @@ pub trait WireType:
     /// The type's version, from 1.
     const VERSION: u16;
 
-    /// A value in which every field differs from its default, so that its archive shows the whole layout.
+    /// Returns a sample value, from which the checksum of the type's layout is computed. Every field should differ from its default, so
+    /// that the archive shows the whole layout.
     fn example() -> Self;
 }
 

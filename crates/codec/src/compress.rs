@@ -1,4 +1,4 @@
-//! zstd with a dictionary that both sides have, so that all readers can share one compressed form.
+//! zstd compression with a pre-shared dictionary, so that a message can be compressed once for all its receivers.
 //!
 //! A single event is too short to compress well on its own: deflate without context shrinks 424 bytes of JSON to 403. With a
 //! dictionary trained on events, an archive shrinks to two fifths, and the result is the same for every subscriber.
@@ -60,7 +60,7 @@ impl Dictionary {
         let start = into.len();
         let mut compressor = self.compressor.lock();
         let compressor = compressor.as_mut().ok_or_else(failed)?;
-        // A result that is not shorter than the input is useless, so give it no more room.
+        // Limit the output to one byte less than the input, so that compression fails if it saves no space.
         let end = (start + plain.len().saturating_sub(1)).min(into.capacity());
         let room = &mut into.as_mut_capacity()[start..end];
         match compressor.compress_to_buffer(plain, room) {

@@ -15,8 +15,8 @@ use rkyv::validation::archive::ArchiveValidator;
 pub const MAX_DEPTH: usize = 256;
 
 const MIN_DEPTH: usize = 16;
-/// Stack budget that limits nesting: `depth * size of the root type` should not exceed this many bytes. A debug build keeps about ten
-/// copies of each level's value on the stack.
+/// The stack budget in bytes from which an archive's depth limit is derived, by dividing it by the size of the root type. It is far below
+/// the real stack size, because a debug build keeps about ten copies of each level's value on the stack.
 const STACK_BUDGET_BYTES: usize = 64 << 10;
 
 /// Maximum nesting depth of an archive whose root has the archived type `A`.
@@ -31,6 +31,6 @@ pub(crate) const fn max_depth<A>() -> usize {
 /// Creates an archive validator with a maximum nesting depth of `levels`.
 #[inline]
 pub(crate) fn validator(bytes: &[u8], levels: usize) -> ArchiveValidator<'_> {
-    // rkyv refuses the level at which its count would reach zero.
+    // Pass `levels + 1`, because rkyv decrements its limit at each level and fails when the limit would reach zero.
     ArchiveValidator::with_max_depth(bytes, Some(NonZeroUsize::MIN.saturating_add(levels)))
 }

@@ -33,7 +33,7 @@ pub struct Stamp {
     pub priority: Priority,
     /// Time to live in milliseconds. 0 means that the message never expires.
     pub ttl_ms: u32,
-    /// Offset in the stream.
+    /// The message's position in the event stream.
     pub offset: u64,
     /// When the message was sent, in microseconds since the Unix epoch.
     pub time_us: u64,
@@ -44,7 +44,7 @@ pub struct Stamp {
 pub struct Encoder {
     /// The pool that keeps buffers for reuse.
     pool: BufferPool,
-    /// A pool that keeps no buffers, for types that are rarely sent.
+    /// The pool for rarely sent message types. It frees returned buffers instead of keeping them for reuse.
     rare: BufferPool,
     optimizer: Arc<SerializationOptimizer>,
     cache: Mutex<HashMap<(u32, u64), Kept>>,
@@ -67,7 +67,8 @@ impl Encoder {
     ) -> Result<Self, CodecError> {
         let config = PoolConfig {
             name: "feed",
-            // Most events take 250 to 500 bytes: fine steps there keep a history of them small.
+            // Most events take 250 to 500 bytes. The size classes are closely spaced in that range, so that retained events waste little
+            // memory.
             classes: vec![
                 112,
                 176,
@@ -116,8 +117,8 @@ impl Encoder {
         self.encode_as::<T, T>(stamp, 0, value)
     }
 
-    /// Encodes a borrowed `value` as a message of type `T`, whose archived form it must share. `hint` is the expected archive length, or 0
-    /// to let the optimizer choose the buffer size.
+    /// Encodes `value` as a message of type `T`. `V` is any type with the same archived form as `T`, such as a borrowed version of `T`.
+    /// `hint` is the expected archive length, or 0 to let the optimizer choose the buffer size.
     pub fn encode_as<T: WireType, V>(
         &self,
         stamp: Stamp,
@@ -182,7 +183,7 @@ impl Encoder {
         }
         let message = encode()?.share();
         let planned = slot.cache_ttl().min(at_most).min(MAX_CACHE_TTL);
-        // Without a plan, keep it long enough to notice repeated requests.
+        // Cache the message briefly even if the optimizer has chosen no TTL, so that the optimizer can notice repeated requests.
         let fresh_for = planned.max(at_most.min(Duration::from_millis(20)));
         let mut cache = self.cache.lock();
         if cache.len() >= MAX_CACHED {

@@ -39,8 +39,8 @@ pub struct MessageMetadata {
 
 /// A value to send, with its metadata.
 ///
-/// The design documents call this `ZeroCopyMessage`. [`compat::ZeroCopyMessage`](crate::compat::ZeroCopyMessage) has their
-/// exact shape, and says how the two differ.
+/// [`compat::ZeroCopyMessage`](crate::compat::ZeroCopyMessage) is a similar type, with the name and shape given in the project's design
+/// documents. Its documentation lists the differences.
 ///
 /// ```
 /// use straightway_codec::event::Gap;
@@ -120,7 +120,7 @@ impl<T: WireType> Envelope<T> {
         }
         let plain =
             to_buffer(pool, FIRST_BUFFER_BYTES, 0, |sink, arena| self.write_payload(sink, arena))?;
-        // There is room for the uncompressed form, so that compression never fails for lack of room.
+        // Reserve space for the uncompressed payload, so that the payload fits whether or not compression shrinks it.
         let mut message = self.encode_with(pool, plain.len(), |_, _| Ok(()))?;
         let is_packed = pack(&plain, &mut message)?;
         let unwritten = if is_packed { &[] } else { &plain[..] };
@@ -150,7 +150,7 @@ impl<T: WireType> Envelope<T> {
         write_rest: impl FnOnce(&mut Sink<'_>, &mut Arena) -> Result<(), CodecError>,
     ) -> Result<PooledBuffer, CodecError> {
         let Self { timestamp, metadata, version, .. } = self;
-        // 0 would mean no lifetime, so a message that expires at once gets 1 ms.
+        // In the header, 0 means that the message never expires, so a TTL of zero is sent as 1 ms.
         let ttl_ms = metadata.ttl.map_or(0, |seconds| seconds.saturating_mul(1000).max(1));
         let in_header = u32::try_from(ttl_ms).is_ok() && *version == u32::from(T::VERSION);
         let terms = (!in_header).then(|| (metadata.ttl.unwrap_or_default(), *version));

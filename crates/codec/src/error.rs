@@ -20,7 +20,7 @@ pub enum CodecError {
         /// Why the bytes are not a header.
         reason: &'static str,
     },
-    /// The archive was written by a build with another layout.
+    /// The sender's build uses a different rkyv archive format from this build.
     #[error(
         "the archive has format {found:#04x}, but this build reads {expected:#04x}; use JSON with this peer"
     )]

@@ -5,8 +5,8 @@
 //!  4  lifetime in seconds u64   12  version u32                  only with Flags::TERMS
 //!     rkyv archive of id, source, destination and encoding, its root at the end
 //! ```
-//! Readers that do not know [`Flags::TERMS`] still find the archive, because its root is at the end. They take lifetime and
-//! version from the header, where the longest lifetime is 49 days.
+//! An exact TTL and version, flagged by [`Flags::TERMS`], may precede the extension's archive. Readers that do not know this flag can still
+//! read the archive, because rkyv puts the root at the end. They take TTL and version from the header, which caps the TTL at 49 days.
 use rkyv::ser::allocator::Arena;
 use rkyv::with::{AsString, Map};
 use rkyv::{Archive, Deserialize, Serialize};

@@ -160,7 +160,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Creates a peer with which this encoding was agreed on.
+    /// Creates the state for a peer whose negotiated encoding is `agreed`.
     pub fn new(agreed: Encoding) -> Self {
         Self { agreed, fallen: false }
     }

@@ -5,8 +5,8 @@
 //!  4  type id u32           8 type version u16   10 priority u8   11 format u8
 //! 12  ttl ms u32 (0 none)  16 offset u64         24 unix time us u64      32 payload
 //! ```
-//! Integers are little-endian. With 32 bytes, the archive stays aligned for readers that receive into an aligned buffer.
-//! Archives of this build need no alignment.
+//! Integers are little-endian. The header is 32 bytes long, so the archive after it stays aligned if the message is received into an
+//! aligned buffer. This build's own archives need no alignment.
 use crate::error::CodecError;
 
 /// Length of a header.
@@ -32,7 +32,7 @@ impl Flags {
     pub const EXTENDED: Self = Self(4);
     /// The header extension starts with the exact TTL and version, because the fixed header cannot represent them. See [`crate::Terms`].
     pub const TERMS: Self = Self(8);
-    /// The message was sent ahead of earlier ones, so the reader cannot assume that it has seen all events before this offset.
+    /// The message was sent ahead of messages with lower stream offsets, so the receiver cannot assume that it has seen all earlier events.
     pub const URGENT: Self = Self(16);
 
     /// The union of both sets of flags.
@@ -60,7 +60,7 @@ pub struct Header {
     pub priority: Priority,
     /// Time to live in milliseconds, counted from `time_us`. 0 means that the message never expires.
     pub ttl_ms: u32,
-    /// Offset in the sender's stream.
+    /// The message's position in the sender's event stream.
     pub offset: u64,
     /// When the message was sent, in microseconds since the Unix epoch.
     pub time_us: u64,
@@ -97,7 +97,7 @@ impl Header {
         if head[2] != LAYOUT_VERSION {
             return Err(CodecError::NotAMessage { reason: "its header has another layout" });
         }
-        // The upper half is unused. It will never describe the layout.
+        // Compare only the lower four bits of the format byte. The upper four are unused, and will never describe the archive's layout.
         if head[11] & 0x0f != FORMAT & 0x0f {
             return Err(CodecError::Format { found: head[11], expected: FORMAT });
         }

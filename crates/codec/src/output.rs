@@ -7,7 +7,7 @@ use crate::overflow::{CollectedMessage, OverflowCollector, ReservedBuffer};
 use crate::scratch::with_scratch;
 use crate::sink::{BUFFER_BYTES, OutputLocation, Sink, SinkFull, SpillOutlet};
 
-/// Size of the first buffer when the length is unknown.
+/// Initial size in bytes of the output buffer for a message of unknown length.
 pub(crate) const FIRST_BUFFER_BYTES: usize = 512;
 /// Maximum size in bytes of a message encoded into a pooled buffer.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
@@ -54,7 +54,7 @@ pub(crate) fn to_buffer(
             first.set_len(len)?;
             return Ok(first);
         }
-        // A pool at its limit may have room once it has this buffer back.
+        // Return the outgrown buffer first, so that a pool at its memory limit has a better chance of supplying the larger buffer.
         drop(first);
         match overflow.finish() {
             CollectedMessage::InBuffer(buffer) => Ok(buffer),

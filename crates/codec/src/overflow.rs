@@ -1,8 +1,8 @@
 //! Collects a message that has outgrown its first buffer.
 //!
-//! If the length of the message can be foreseen, its bytes go straight into a buffer of that length. Otherwise they wait in
-//! memory of the thread until the length is known, and are copied once more. So no buffer is allocated only to be outgrown,
-//! unless the forecast was wrong.
+//! If the message's length can be predicted, its bytes go straight into a buffer of that length. Otherwise they are collected in a
+//! thread-local spill buffer, and copied once more when the length is known. An output buffer is therefore outgrown only if the prediction
+//! was wrong.
 use std::ops::Deref;
 
 use straightway_buffer::{PooledBuffer, Reason, count_copied};
@@ -42,15 +42,17 @@ pub(crate) struct LengthForecast {
 }
 
 impl LengthForecast {
-    /// Predicts the length of a message that begins with `earlier` bytes and one write of `pending`
-    /// bytes. `None` if there is no basis for a prediction yet.
+    /// Predicts the total length of a message. `earlier` is the number of bytes written so far, and `pending` is the length of the write in
+    /// progress. Returns `None` if there is no basis for a prediction yet.
     fn predict_len(&self, earlier: usize, pending: usize) -> Option<usize> {
         let known = earlier + pending;
         if self.is_steady && known <= with_slack(self.last_len) {
-            // So a message of another kind reserves a bounded multiple of its length.
+            // Predict the previous length only once a sixteenth of it has been written. This limits the memory that is wasted if this
+            // message turns out much shorter.
             return (known >= self.last_len / 16).then_some(self.last_len.max(known));
         }
-        // A long text or byte vector is usually followed by only a few fields.
+        // A write that is longer than all earlier bytes is probably a long string or byte vector. Usually only a few fields follow, so
+        // predict the length known so far.
         (pending > earlier).then_some(known)
     }
 

@@ -23,7 +23,7 @@ pub(crate) fn unpack(
         return Err(CodecError::TooLarge { limit });
     }
     let mut plain = pool.acquire(len.max(1))?;
-    // A frame need not declare its size, and the buffer may be larger than requested.
+    // Check the limit again, because a zstd frame need not declare its size, and the pool may have returned a buffer larger than `limit`.
     if EVENTS.decompress(packed, &mut plain)? > limit {
         return Err(CodecError::TooLarge { limit });
     }

@@ -137,8 +137,8 @@ impl RegistryBuilder {
         Ok(self)
     }
 
-    /// Registers a conversion between two versions of a type. With it, a message of an older version can be read as the
-    /// current one, or the current one be written for a peer that knows only an older one.
+    /// Registers a conversion from version `From` to version `To` of one type. Conversions let this side read messages of an older version,
+    /// or write them for a peer that knows only that version.
     ///
     /// # Errors
     /// [`CodecError::Registration`] when the names differ, the type is not registered or the conversion is known.
@@ -240,7 +240,8 @@ impl TypeRegistry {
     pub fn validate_type(&self, name: &str, bytes: &[u8]) -> Result<(), CodecError> {
         let wanted = self.get_type_info(name);
         let wanted = wanted.ok_or(CodecError::UnknownType { id: type_id(name) })?;
-        // A text at the start of an archive can look like a header. So the rest has to be what the header says, too.
+        // Treat the first bytes as a header only if the rest is a valid payload for that header. A string at the start of a bare archive
+        // could otherwise be mistaken for a header.
         let message = Header::parse(bytes).and_then(|(header, rest)| self.check(&header, rest));
         match message.map(|message| message.info) {
             Ok(found) if found.id != wanted.id => {
@@ -311,7 +312,7 @@ impl TypeRegistry {
         if let Some(direct) = step(from, to) {
             return run(direct, payload);
         }
-        // One version at a time, upwards or downwards.
+        // There is no direct conversion, so convert through each intermediate version, upwards or downwards.
         let mut bytes: Option<PooledBuffer> = None;
         let mut at = from;
         while at != to {
@@ -346,8 +347,8 @@ impl TypeRegistry {
         Ok(info)
     }
 
-    /// Returns `version` if that version of the type `id` is registered with the layout `fingerprint` that a peer announced. Otherwise
-    /// returns `None`, and the peer should be sent JSON.
+    /// Checks a type that a peer announced. Returns `Some(version)` if this side knows that version of the type `id`, with the same layout
+    /// checksum (`fingerprint`). Otherwise returns `None`, and the peer should be sent JSON.
     pub fn version_for(&self, id: u32, version: u16, fingerprint: u32) -> Option<u16> {
         let info = self.version_of(id, version).ok()?;
         (info.fingerprint == fingerprint).then_some(version)
@@ -378,7 +379,7 @@ impl<'a> Checked<'a> {
                 known: T::VERSION,
             });
         }
-        // The fields are public, so the payload may have changed since it was checked.
+        // Validate the payload again, because the fields of `Checked` are public and may have changed since the first check.
         view::<T>(self.payload)
     }
 

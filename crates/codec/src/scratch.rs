@@ -8,14 +8,15 @@ use crate::sink::BUFFER_BYTES;
 
 /// Maximum size of the spill buffer (for long messages) that a thread keeps between messages.
 const KEPT_BACKLOG_BYTES: usize = 2 << 20;
-/// Maximum size of an rkyv arena block that a thread keeps between messages. The arena's smaller blocks add up to less than this.
+/// A thread frees its rkyv arena after a message if the arena's largest block exceeds this size. The other blocks add up to less than this,
+/// so a retained arena takes less than twice this size.
 const KEPT_ARENA_BYTES: usize = 1 << 20;
 
 /// Scratch memory for encoding one message. A thread keeps at most about 4 MiB of it for reuse.
 pub(crate) struct EncodeScratch {
     /// Memory for rkyv's own bookkeeping.
     pub(crate) arena: Arena,
-    /// The buffer that serialisers write to, unless they have a pooled buffer with room.
+    /// The staging buffer that serialisers write to when there is no pooled output buffer, or that buffer is full.
     pub(crate) buffer: [u8; BUFFER_BYTES],
     pub(crate) backlog: SpillBacklog,
 }
@@ -27,7 +28,7 @@ thread_local! {
 /// Calls `act` with the thread's scratch memory, or with newly allocated scratch memory if the thread's is unavailable.
 #[inline]
 pub(crate) fn with_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
-    // The thread's memory is gone while the thread ends, and in use if serialising a value encodes another one.
+    // The thread-local is unavailable while the thread exits, and is already borrowed if serialising one value encodes another.
     if !SCRATCH.try_with(|scratch| scratch.try_borrow_mut().is_ok()).unwrap_or(false) {
         return with_new_scratch(act);
     }

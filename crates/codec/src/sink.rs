@@ -1,4 +1,4 @@
-//! The writer that serialisers write to: the free part of a buffer and, if the message may grow, an outlet that empties it.
+//! The writer used by serialisers. It fills a buffer, and can flush the buffer to a callback if the message outgrows it.
 use std::{fmt, io};
 
 use rkyv::ser::{Positional, Writer};
@@ -8,16 +8,17 @@ use crate::error::CodecError;
 
 /// Size of the staging buffer for long messages. It fits in the L1 cache, and is cheap to flush.
 pub(crate) const BUFFER_BYTES: usize = 4096;
-/// A write longer than this goes directly to the [`SpillOutlet`] if it does not fit into the buffer.
+/// Maximum length of a short write. When a write does not fit into the buffer, a short one is buffered after a flush, and a longer one goes
+/// directly to the [`SpillOutlet`].
 const SHORT_WRITE_BYTES: usize = 256;
 
-/// The writer that serialisers use to append to a buffer. Positions are relative to the end of the buffer's earlier contents.
+/// The writer through which rkyv and `serde_json` append a message to a buffer. Positions do not count bytes that the buffer held before.
 ///
-/// The bytes are produced here, not copied from another buffer, so they are not counted as copied.
+/// Writes are not recorded in the copy statistics, because the serialiser produces the bytes rather than copying them from another buffer.
 pub struct Sink<'a> {
     buffer: &'a mut [u8],
-    /// Number of filled bytes in `buffer`. It has 32 bits, so that adding the length of a write
-    /// needs no check for overflow.
+    /// Number of filled bytes in `buffer`. It is a `u32`, so that the compiler knows that adding a slice's length to it cannot overflow a
+    /// 64-bit `usize`.
     filled: u32,
     /// The offset of `buffer[0]` relative to the start of the archive. It is negative (wrapped) if the archive starts inside `buffer`.
     buffer_position: usize,
@@ -38,7 +39,7 @@ enum Stage {
 
 /// The destination to which a [`Sink`] flushes its bytes when its buffer is full.
 pub(crate) struct SpillOutlet<'a> {
-    /// The callback that receives the buffered bytes, and then the write that did not fit.
+    /// The flush callback. Its arguments are the buffered bytes and the bytes of the write that did not fit into the buffer.
     pub(crate) push: &'a mut dyn FnMut(&[u8], &[u8]),
     /// The buffer to switch to once the sink's first buffer is full, because the first may be tiny.
     pub(crate) next_buffer: Option<&'a mut [u8; BUFFER_BYTES]>,
@@ -125,7 +126,8 @@ impl<'a> Sink<'a> {
         } else if bytes.len() > SHORT_WRITE_BYTES {
             return self.spill(bytes);
         } else if let Some(room) = self.spill_and_reserve(bytes.len()) {
-            // No call takes the address of a short write, so the compiler can store a struct straight from registers.
+            // Copy a short write here instead of passing it to `spill`. Its address then never escapes, so the compiler can store a struct
+            // straight from registers.
             &mut room[..bytes.len()]
         } else {
             return;
@@ -156,7 +158,8 @@ impl<'a> Sink<'a> {
             self.buffer_position = self.buffer_position.wrapping_add(len);
             self.stage = Stage::Spilling;
         } else {
-            // The serialiser goes on. It needs a position that suits every alignment, and that its pointers can span.
+            // The sink is full, but the serialiser keeps running because the error is deferred. Freeze the position at a nearby value that
+            // satisfies every alignment and stays in range of rkyv's relative pointers.
             self.buffer_position = self.pos().next_multiple_of(BUFFER_BYTES);
             self.buffer = &mut [];
             self.stage = Stage::Full;
@@ -182,7 +185,7 @@ impl Positional for Sink<'_> {
 impl<E> Writer<E> for Sink<'_> {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), E> {
-        // rkyv writes its padding even where there is none.
+        // Skip empty writes, which rkyv makes whenever a value needs no padding.
         if !bytes.is_empty() {
             self.append(bytes);
         }

@@ -5,8 +5,8 @@ use crate::sys::simd::sum_blocks;
 
 /// A running checksum over any number of pieces of any length.
 ///
-/// The pieces are added as native-endian 32-bit words into 64 bits, by vector instructions (AVX2 where the processor has it).
-/// A one's complement sum does not depend on the byte order, if all words have the same.
+/// The input is summed as native-endian 32-bit words into a `u64`, with vector instructions (AVX2 if available). The words need no byte
+/// swapping, because a one's complement sum works in either byte order.
 ///
 /// ```
 /// use straightway_packet::{Checksum, checksum};
@@ -34,7 +34,7 @@ impl Checksum {
     #[inline]
     pub fn add(&mut self, bytes: &[u8]) {
         let sum = sum(bytes);
-        // After an odd number of bytes, the halves of all further words are swapped.
+        // After an odd number of bytes, this piece starts in the middle of a 16-bit word, so swap the bytes of its sum.
         self.sum += if self.odd { u64::from(fold(sum).swap_bytes()) } else { sum };
         self.odd ^= bytes.len() % 2 == 1;
     }
@@ -87,7 +87,8 @@ pub fn update(checksum: u16, old: u16, new: u16) -> u16 {
 
 #[inline]
 fn sum(bytes: &[u8]) -> u64 {
-    // Setting up vectors does not pay for a header, and a call that chooses wider ones pays only from four blocks on.
+    // Sum short inputs, such as headers, inline. `sum_blocks` selects wider vector instructions, but its overhead pays off only from four
+    // blocks on.
     let (blocks, rest) = bytes.as_chunks::<64>();
     let mut sum: u64 =
         if blocks.len() < 4 { blocks.iter().map(add_words).sum() } else { sum_blocks(blocks) };

@@ -33,7 +33,7 @@ impl Writer<'_> {
     #[inline]
     pub(crate) fn put(&mut self, bytes: &[u8]) {
         let room = std::mem::take(&mut self.0);
-        // The caller has checked the length.
+        // The split always succeeds, because the caller has checked that the slice is long enough.
         if let Some((target, rest)) = room.split_at_mut_checked(bytes.len()) {
             target.copy_from_slice(bytes);
             self.0 = rest;

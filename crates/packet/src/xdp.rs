@@ -68,7 +68,8 @@ impl XdpSocket {
         for frame in frames {
             if frame.len() > MAX_FRAME {
                 if taken > 0 {
-                    // The frames before it are sent and counted. It is the first one of the next call.
+                    // Send the frames queued so far, and return their count. The caller gets the error on its next call, which starts with
+                    // the oversized frame.
                     break;
                 }
                 return Err(PacketError::TooLong {

@@ -47,7 +47,7 @@ pub struct MessageHeader {
     pub payload_crc: Option<u32>,
     /// How the payload was compressed, if it was.
     pub compressed: Option<Compressed>,
-    /// The frame's place in a chunked message, if it belongs to one.
+    /// The frame's stream id, sequence number and role, if the frame is a part of a chunked message.
     pub stream: Option<StreamPart>,
     /// The caller's distributed tracing context, if any.
     pub trace: Option<TraceContext>,
@@ -361,7 +361,8 @@ impl Parts {
     }
 }
 
-/// Converts a length to `u8`. All header fields together are far shorter than 255 bytes; a test checks that.
+/// Converts the length of a header or of one of its fields to `u8`. The length always fits, because a header with all its fields is far
+/// shorter than 255 bytes. A test checks that.
 fn narrow(len: usize) -> u8 {
     u8::try_from(len).unwrap_or(u8::MAX)
 }

@@ -34,7 +34,7 @@ pub struct Hello {
     pub cluster: [u8; 16],
     /// The sender's Raft id; 0 if it has none yet.
     pub raft_id: u64,
-    /// The id of the sender's Raft log.
+    /// The id of the sender's storage, that is, of its Raft log.
     pub storage: [u8; 16],
     /// A counter that increases each time the sender starts.
     pub boot: u64,

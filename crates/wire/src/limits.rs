@@ -1,7 +1,7 @@
 //! Limits of sizes.
 
-/// The default threshold for chunks: payloads of more bytes than this are sent in chunks, unless
-/// [`Segments::with_threshold`](crate::Segments::with_threshold) sets another.
+/// Payloads longer than this many bytes are sent in chunks by default. [`Segments::with_threshold`](crate::Segments::with_threshold)
+/// overrides it.
 pub const LARGE_MESSAGE_THRESHOLD: usize = 64 * 1024;
 /// Whether a payload of this length is sent in chunks with the default threshold.
 #[inline]

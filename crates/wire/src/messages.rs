@@ -34,7 +34,7 @@ impl MessageParser {
     /// # Errors
     /// The errors for each fault of a frame or of the order of chunks. All later calls return [`WireError::Failed`].
     pub fn next_message(&mut self) -> Result<Option<Frame>, WireError> {
-        // Incomplete messages can never be completed after an error.
+        // Discard the incomplete messages if parsing fails, because the parser cannot continue after an error.
         let outcome = self.frames.advance(Some(&mut self.assembler));
         if outcome.is_err() {
             self.assembler.clear();

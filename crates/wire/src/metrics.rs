@@ -77,7 +77,7 @@ pub struct WireSnapshot {
     pub gathered: u64,
     /// Bytes copied to reassemble payloads and chunks that arrived in pieces.
     pub gathered_bytes: u64,
-    /// Messages dropped because there was no room for them.
+    /// Number of messages dropped because they could not be queued.
     pub dropped: u64,
     /// Messages refused because of their contents.
     pub refused: u64,
@@ -88,7 +88,7 @@ pub struct WireSnapshot {
 }
 
 impl WireMetrics {
-    /// Counts a message that was written, by the length of its payload and whether it went in chunks.
+    /// Counts a sent message with a payload of `len` bytes. `streamed` is true if the message was sent in chunks.
     #[inline]
     pub fn sent(&self, len: usize, streamed: bool) {
         self.sent.count(len);

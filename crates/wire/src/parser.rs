@@ -22,7 +22,7 @@ const CHUNK_READ_AHEAD_BYTES: usize = 32;
 pub struct ParserStats {
     /// Number of frames parsed completely.
     pub frames: u64,
-    /// Payloads that are slices of the received buffers.
+    /// Number of payloads returned without a copy, as slices of a received buffer.
     pub sliced: u64,
     /// Number of payloads and chunks that had to be copied for reassembly.
     pub gathered: u64,
@@ -32,9 +32,9 @@ pub struct ParserStats {
     pub streamed: u64,
 }
 
-/// Parses received bytes into frames. The bytes may come in buffers of any length. A payload within one buffer is a slice of
-/// it. Other payloads are copied once, into memory that grows with the bytes that arrive. Incomplete frames are kept between
-/// calls. After an error, the parser stays failed, because it cannot find the start of the next frame.
+/// Parses received bytes into frames. Input may arrive in buffers of any length, and incomplete frames are kept between calls. A payload
+/// that lies within one buffer is returned as a slice of that buffer. Other payloads are copied once, into memory that grows as the bytes
+/// arrive. Errors are permanent, because the parser cannot find the start of the next frame.
 ///
 /// It returns the parts of chunked messages as separate frames. [`crate::MessageParser`] assembles them.
 ///
@@ -282,7 +282,8 @@ impl FrameParser {
                     let Some(part) = header.stream else { return Ok(None) };
                     let gather = assembler.buffer_mut(part.id)?;
                     if let Some(behind) = gather.split_off(*end) {
-                        // The queue is empty while bytes are read directly into place.
+                        // A direct read went past the end of the chunk, so move the extra bytes back to the input. Overwriting `current`
+                        // loses nothing, because direct reads happen only when no input is queued.
                         self.queued += behind.len();
                         self.current = behind;
                     }
@@ -312,7 +313,7 @@ impl FrameParser {
     #[inline]
     fn parse_header(&mut self) -> Result<Option<MessageHeader>, WireError> {
         if self.have == 0 {
-            // A header is nearly always within one buffer.
+            // Fast path: decode the header in place if it lies within the current buffer, as it nearly always does.
             let whole = MessageHeader::peek_len(&self.current)?;
             if let Some(len) = whole.filter(|len| *len <= self.current.len()) {
                 let header = MessageHeader::decode(&self.current)?;
@@ -325,7 +326,7 @@ impl FrameParser {
         let bytes = &mut self.head;
         let have = &mut self.have;
         loop {
-            // Read the two bytes that tell the length, then exactly the rest.
+            // Collect the first two bytes, which give the header's length, and then exactly the rest of the header.
             let wanted = MessageHeader::peek_len(&bytes[..*have])?.unwrap_or(2);
             if *have >= 2 && *have == wanted {
                 let header = MessageHeader::decode(&bytes[..wanted])?;

@@ -84,7 +84,8 @@ impl Pending {
     }
 }
 
-/// A future for the response to a request. Dropping it removes the request, and a late response is then unmatched.
+/// A future for the response to a request. Dropping the future removes the request from the pending table, so a later response matches no
+/// request.
 #[derive(Debug)]
 #[must_use = "the answer is lost"]
 pub struct PendingReply {

@@ -1,4 +1,4 @@
-//! The queues through which received Raft messages reach the owner of Raft.
+//! Queues that pass received Raft messages to the thread or task that runs Raft.
 use std::sync::Arc;
 
 use raft::prelude::Message;

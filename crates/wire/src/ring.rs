@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 
 use crossbeam_queue::ArrayQueue;
 
-/// A concurrent queue, bounded by item count and by total bytes. Pushing and popping take no lock. At worst, they spin until another thread
-/// has finished with the same slot. An item that does not fit is returned to the caller. The consumer calls [`Ring::may_sleep`] when the
-/// ring is empty, and only then does the next push call the ring's `wake` function.
+/// A concurrent queue, bounded by item count and by total bytes. Pushing and popping take no lock, but may spin while another thread uses
+/// the same slot. An item that does not fit is returned to the caller. Before the consumer sleeps on an empty ring, it calls
+/// [`Ring::may_sleep`], which makes the next push call `wake`. Other pushes do not call `wake`.
 ///
 /// ```
 /// use straightway_wire::Ring;
@@ -49,8 +49,8 @@ impl<T> Ring<T> {
         }
     }
 
-    /// Pushes an item that holds `bytes` bytes, or returns it if there is no room. An item larger than the limit is accepted
-    /// when the ring holds no other bytes, because it could never pass otherwise.
+    /// Pushes an item of `bytes` bytes, or returns the item if the ring is full. An item larger than the byte limit is accepted when the
+    /// ring holds no other bytes, so that it is not refused forever.
     pub fn try_push(&self, item: T, bytes: usize) -> Result<(), T> {
         let room = |held: usize| {
             let sum = held.checked_add(bytes)?;
@@ -65,7 +65,8 @@ impl<T> Ring<T> {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return Err(item);
         }
-        // Either this thread sees that the consumer sleeps, or the consumer sees the item; see `may_sleep`.
+        // This fence pairs with the fence in `may_sleep` to prevent a lost wakeup: either this thread sees `sleeping`, or the consumer sees
+        // the new item.
         fence(Ordering::SeqCst);
         if self.sleeping.load(Ordering::Relaxed) && self.sleeping.swap(false, Ordering::AcqRel) {
             (self.wake)();

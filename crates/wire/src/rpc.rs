@@ -4,8 +4,7 @@
 //! Request   service_len u8 | method_len u8 | service | method | payload
 //! Response  flags u8 (1 success, 2 payload, 4 error) | 0 | error_len u16 LE | error | payload
 //! ```
-//! An answer fits into one frame of at most [`Segments::threshold`] bytes, which is 64 KiB unless it is set. Send longer
-//! results beside the messages.
+//! A response must fit into one frame of at most [`Segments::threshold`] bytes, by default 64 KiB. Send longer results by another channel.
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The bytes of a write as a list of [`Bytes`]: small parts are gathered, large ones are kept by reference.
+//! Builds a vectored write as a list of [`Bytes`]. Small parts are copied into one buffer, and large parts are held by reference.
 use std::io::IoSlice;
 
 use bytes::{Bytes, BytesMut};
@@ -34,9 +34,9 @@ pub(crate) struct SegmentCursor {
     large: usize,
 }
 
-/// An ordered list of byte strings for one vectored write. Headers and other small parts are gathered in one buffer. Parts
-/// of at least `cut` bytes are kept by reference. After the first uses, filling, finishing and clearing allocate nothing,
-/// provided that the returned parts are dropped before the next use.
+/// An ordered list of byte strings for one vectored write. Headers and other small parts are copied into one buffer, and parts of at least
+/// `cut` bytes are held by reference. Once its buffers have grown, the list can be reused without allocating, provided that the parts
+/// returned by `finish` are dropped first.
 ///
 /// ```
 /// use bytes::Bytes;
@@ -155,8 +155,8 @@ impl Segments {
         }
     }
 
-    /// Moves the next `remaining` bytes into another list. Parts that are held by reference are not
-    /// copied.
+    /// Moves `remaining` bytes, starting at the cursor `from`, to the end of `out`, and advances the cursor. Parts that are held by
+    /// reference are not copied.
     pub(crate) fn move_into(
         &mut self,
         from: &mut SegmentCursor,
@@ -212,8 +212,8 @@ impl Segments {
         sum.sum()
     }
 
-    /// Returns the bytes copied into the list between the positions `from` and `to`, so that a frame header can be patched. Returns `None`
-    /// if either position is no longer valid.
+    /// Returns the range of `head`, the buffer of headers and small payloads, between the marks `from` and `to`. This lets the caller patch
+    /// a frame header. Returns `None` if either mark is no longer valid.
     pub(crate) fn heads_between(&mut self, from: Mark, to: Mark) -> Option<&mut [u8]> {
         let current = self.is_current(from) && self.is_current(to);
         self.head.get_mut(from.head..to.head).filter(|_| current)
@@ -279,7 +279,8 @@ impl Segments {
         self.finished.clear();
         self.large.clear();
         self.head.clear();
-        // Bytes that the caller advanced over count, too, because the buffer is as long as all small parts together.
+        // Free `head` if it has grown too large. `try_reclaim` tests the size of the whole allocation, including the bytes that were split
+        // off and consumed by the caller.
         if self.len > MAX_RETAINED_HEAD_BYTES && self.head.try_reclaim(MAX_RETAINED_HEAD_BYTES + 1)
         {
             self.head = BytesMut::new();

@@ -45,7 +45,8 @@ pub fn return_buffer(mut buffer: BytesMut) {
         Some(())
     });
     if kept.flatten().is_some() {
-        // It is the box's placeholder now, which has no memory. Dropping it would be a call that frees nothing.
+        // After the swap, `buffer` is an empty placeholder that owns no memory. Forgetting it leaks nothing, and saves the call to its
+        // destructor.
         std::mem::forget(buffer);
     } else {
         return_in_new_box(buffer);

@@ -17,15 +17,15 @@ pub const PER_CLASS: usize = 32;
 /// Maximum capacity of a pooled buffer, in bytes. A buffer that has grown larger is freed on return, to avoid wasting memory.
 const MAX_POOLED_BYTES: usize = 2 * SIZES[2];
 
-/// A stack of idle buffers. They are boxed so that only a pointer moves. Moving a [`BytesMut`] loads two words at a time, which stalls
-/// store forwarding if one of its fields was just written.
+/// A stack of idle buffers. They are boxed so that push and pop move only a pointer. Moving a whole [`BytesMut`] right after one of its
+/// fields was written causes a store-forwarding stall, because the move loads two words at a time.
 pub(crate) type IdleStack = Vec<Box<BytesMut>>;
 
 pub(crate) struct ThreadBufferPool {
-    /// The idle buffers of each size class. The stacks start with zero capacity, so that no buffer is pooled before [`END`] is registered
-    /// to free it at thread exit.
+    /// The idle buffers of each size class. A stack accepts buffers only within its capacity, which stays zero until `set_up` has
+    /// registered [`END`], the destructor that frees them at thread exit.
     pub(crate) idle: [IdleStack; 3],
-    /// Spare boxes, kept for reuse after `by_value.rs` moved their buffers out to a caller.
+    /// Boxes whose buffers `get_buffer` has moved out. `return_buffer` reuses them, so that it need not allocate a new box.
     pub(crate) empty: IdleStack,
     pub(crate) stats: PoolStats,
 }
@@ -138,7 +138,7 @@ impl ThreadBufferPool {
 /// too large to keep.
 #[inline]
 pub(crate) fn class_of(buffer: &mut BytesMut) -> Option<usize> {
-    // The buffer may have more memory than its capacity shows, if it was split or advanced over.
+    // Use `try_reclaim` to detect an oversized allocation. `capacity()` understates the allocation if the buffer was split or advanced.
     if buffer.try_reclaim(MAX_POOLED_BYTES + 1) {
         return None;
     }

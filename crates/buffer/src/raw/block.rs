@@ -1,5 +1,5 @@
-//! A block: memory, and a record of its owners and its pool. The record lies beside the memory and not in it, to keep
-//! the alignment.
+//! Memory blocks, which back all pooled buffers. A block's reference count and pool are stored in a separate record, so that its memory
+//! stays aligned.
 //!
 //! ```text
 //! IdleBlock    no owner; dropping it frees the memory
@@ -10,9 +10,9 @@
 //!    ▼                 │
 //! SharedBlock  any number of owners, who may read
 //! ```
-//! Each of the three is one pointer, so a change of state costs nothing, and the type says which operations are
-//! allowed. A `UniqueBlock` can also become an `AppendBlock`, whose one owner writes behind the bytes that any number
-//! of `FilledPrefix` handles read.
+//! `IdleBlock`, `UniqueBlock` and `SharedBlock` are each one pointer, so converting between them is free, and the type says which
+//! operations are allowed. A `UniqueBlock` can also become an `AppendBlock`, whose owner appends while any number of `FilledPrefix` handles
+//! read the earlier bytes.
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
@@ -59,8 +59,8 @@ pub(crate) struct SharedBlock<H: HomePool>(NonNull<Record<H>>);
 /// An append-only memory block. Its single writer can access only the bytes from `filled` onwards, so earlier bytes can be read
 /// concurrently.
 ///
-/// Invariants: `filled` never shrinks and is at most the capacity; all other handles to the record are [`FilledPrefix`]es of at
-/// most `filled` bytes. The shared block only counts the owners, and is never read through.
+/// Invariants: `filled` never shrinks and is at most the capacity. All other handles to the memory are [`FilledPrefix`]es of at most
+/// `filled` bytes. `block` serves only as a reference count, and its `bytes` method is never called.
 #[derive(Debug)]
 pub(crate) struct AppendBlock<H: HomePool> {
     block: SharedBlock<H>,
@@ -202,7 +202,7 @@ impl<H: HomePool> UniqueBlock<H> {
     pub(crate) fn from_vec(vec: Vec<u8>) -> Option<Self> {
         let layout = Layout::array::<u8>(vec.capacity()).ok().filter(|layout| layout.size() > 0)?;
         let mut vec = ManuallyDrop::new(vec);
-        // A vector's bytes are only initialised up to its length.
+        // Use the vector's length as the block's capacity, because the bytes beyond it are uninitialised.
         let len = vec.len();
         let memory = NonNull::new(vec.as_mut_ptr())?;
         Some(IdleBlock::from_raw_parts(memory, layout, len, NO_CLASS, None, None).into_unique())
@@ -261,9 +261,9 @@ impl<H: HomePool> SharedBlock<H> {
         bytes(record(&self.0))
     }
 
-    /// Whether this is the only handle to the block. If so, only the handle's owner can create another, by cloning it.
+    /// Whether this is the only handle to the block. If so, that stays true until this handle is cloned.
     pub(crate) fn is_unique(&self) -> bool {
-        // Acquire: all reads through dropped handles are over.
+        // Acquire pairs with the Release in `drop`, so that all reads through dropped handles have finished.
         record(&self.0).refs.load(Ordering::Acquire) == 1
     }
 
@@ -274,9 +274,9 @@ impl<H: HomePool> SharedBlock<H> {
 
 impl<H: HomePool> Clone for SharedBlock<H> {
     fn clone(&self) -> Self {
-        // Relaxed, as in `Arc`: a new handle is made from one that exists.
+        // Relaxed is enough, as in `Arc::clone`, because the existing handle keeps the block alive.
         let before = record(&self.0).refs.fetch_add(1, Ordering::Relaxed);
-        // A count that overflowed would free memory in use. It takes 2^63 forgotten clones.
+        // Abort before the count can overflow, which would free memory that is in use. Getting here takes 2^63 leaked clones.
         if before > usize::MAX / 2 {
             std::process::abort();
         }
@@ -286,11 +286,11 @@ impl<H: HomePool> Clone for SharedBlock<H> {
 
 impl<H: HomePool> Drop for SharedBlock<H> {
     fn drop(&mut self) {
-        // Release: the reads through this handle end before the last handle goes on ...
+        // Release ensures that reads through this handle finish before the last handle recycles the block.
         if record(&self.0).refs.fetch_sub(1, Ordering::Release) == 1 {
-            // ... and Acquire: which the last handle relies on.
+            // Acquire pairs with the other handles' Release decrements, so that their reads finish before the block is reused.
             fence(Ordering::Acquire);
-            // The count stays one while the block is idle or has one owner.
+            // Reset the count to 1, the value that idle and uniquely owned blocks always have.
             record(&self.0).refs.store(1, Ordering::Relaxed);
             drop(UniqueBlock(self.0));
         }

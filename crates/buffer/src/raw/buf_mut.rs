@@ -63,7 +63,8 @@ macro_rules! forward_buf_mut {
                 unsafe { bytes::BytesMut::advance_mut(self, len) }
             }
 
-            // `BytesMut` has its own forms of these three, which reserve once and can take over memory.
+            // Forward `put`, `put_slice` and `put_bytes` too. Unlike the trait's defaults, the `BytesMut` versions reserve space only once,
+            // and `put` can take over the source's memory.
             #[inline]
             fn put<T: bytes::Buf>(&mut self, source: T) {
                 bytes::BytesMut::put(self, source);

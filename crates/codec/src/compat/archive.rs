@@ -23,9 +23,9 @@ use crate::sink::Sink;
 /// A trait bound for types that rkyv can serialise, validate and deserialise. It is implemented for every type that derives rkyv's
 /// `Archive`, `Serialize` and `Deserialize`. A manual `Serialize` must be generic over the error type (`S::Error: Source`).
 ///
-/// Validation rejects archives that nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows. A shared value (`Rc` or `Arc`) is validated
-/// only once, so further pointers to it can hide extra depth. If a path from the root follows N such pointers, the depth limit is therefore
-/// divided by N + 1.
+/// Validation rejects archives that nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows. rkyv validates a shared value (`Rc` or `Arc`)
+/// only once, so it does not count that value's depth when another pointer leads to it. To make up for that, the limit is divided by N + 1
+/// if a path from the root follows N such repeated pointers.
 pub trait Archivable:
     Archive<
         Archived: for<'a> CheckBytes<
@@ -45,7 +45,8 @@ impl<T> Archivable for T where
 {
 }
 
-/// The error when rkyv fails to serialise a value. It is built out of line, so that rkyv's functions stay small enough to be inlined.
+/// The error when rkyv fails to serialise a value. It wraps `BoxedError` to mark the construction of errors as `#[cold]`, so that rkyv's
+/// functions stay small enough to be inlined.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct WriteError(BoxedError);
@@ -99,14 +100,15 @@ pub(super) fn access<T: Archivable>(bytes: &[u8]) -> Result<&T::Archived, CodecE
     let levels = max_depth::<T::Archived>();
     let (archived, repeats) = access_within::<T>(bytes, levels)?;
     if repeats > 0 {
-        // A path through N repeats has N + 1 parts. rkyv limits each part, and does not tell their actual depth.
+        // rkyv does not follow a pointer to an already validated shared value. A path with N such pointers therefore has N + 1 sections,
+        // whose depths rkyv limits separately and does not report. Validate again with the limit divided among the sections.
         access_within::<T>(bytes, levels / (repeats + 1))?;
     }
     Ok(archived)
 }
 
-/// Validates an archive that nests at most `levels` deep. Returns the archived value, and the maximum number of pointers to already
-/// validated shared values on any path from the root (see [`Chains`]).
+/// Validates an archive that nests at most `levels` deep, and returns `(value, repeats)`. A repeat is a pointer to an already validated
+/// shared value, which hides depth from rkyv. `repeats` is the largest number of them on any path from the root (see [`Chains`]).
 fn access_within<T: Archivable>(
     bytes: &[u8],
     levels: usize,
@@ -137,13 +139,14 @@ fn with_aligned<T: Archive, R>(bytes: &[u8], read: impl FnOnce(&[u8]) -> R) -> R
 #[derive(Debug)]
 pub struct Chains<'a> {
     validator: SharedValidator,
-    /// Maps the address of each validated shared value to its chain length: the maximum number of pointers to already validated values on
-    /// any path from it.
+    /// The chain length of each validated shared value, by address. On each path down from the value, the pointers to already validated
+    /// values are counted, and the largest count is the chain length.
     finished: HashMap<usize, usize>,
     /// The longest chain of shared pointers found so far under the value being validated. After validation, this is the result for the
     /// root.
     repeats: &'a mut usize,
-    /// A stack of the longest pointer chains found so far, one for each enclosing value that is still being validated.
+    /// A stack that saves the enclosing value's `repeats` (its longest chain of shared pointers so far) while a nested shared value is
+    /// validated.
     outer_repeats: Vec<usize>,
 }
 
@@ -175,7 +178,8 @@ impl<E: Source> SharedContext<E> for Chains<'_> {
         )?;
         match state {
             ValidationState::Started => self.outer_repeats.push(std::mem::take(self.repeats)),
-            // rkyv accepts a cycle of weak pointers here, but cannot deserialise it.
+            // The pointer leads back to a value that is still being validated. Reject the cycle, because rkyv accepts a cycle of weak
+            // pointers but cannot deserialise it.
             ValidationState::Pending => return Err(E::new(Cycle)),
             ValidationState::Finished => {
                 let below = self.finished.get(&address).copied().unwrap_or_default();

@@ -23,14 +23,14 @@ impl ZeroCopyBuffer {
         Self { data, position: 0, pool }
     }
 
-    /// Writes as many bytes as fit, advances, and returns their number. It does not fail.
+    /// Writes as much of `data` as fits, advances the position, and returns the number of bytes written. Never returns an error.
     pub fn write(&mut self, data: &[u8]) -> Result<usize, ZeroCopyError> {
         let written = copy_counted(&mut self.data[self.position..], data, Reason::Cursor);
         self.position += written;
         Ok(written)
     }
 
-    /// Reads as many bytes as remain and fit, advances, and returns their number. It does not fail.
+    /// Reads from the current position into `buffer`, advances the position, and returns the number of bytes read. Never returns an error.
     pub fn read(&mut self, buffer: &mut [u8]) -> Result<usize, ZeroCopyError> {
         let read = copy_counted(buffer, &self.data[self.position..], Reason::Cursor);
         self.position += read;

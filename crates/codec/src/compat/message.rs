@@ -7,7 +7,8 @@ use crate::encoding::Encoding;
 
 /// A value with its metadata. Encode it with an [`RkyvCodec`](super::RkyvCodec), like any other value.
 ///
-/// [`Envelope`](crate::Envelope) has the same fields and builders, but other bytes, so neither reads the other's messages:
+/// [`Envelope`](crate::Envelope) has the same fields and builders, but a different wire format, so neither type can read the other's
+/// messages:
 ///
 /// | | `ZeroCopyMessage` | `Envelope` |
 /// |---|---|---|

@@ -1,4 +1,4 @@
-//! rkyv for any type, with plain vectors: the API in the shape of the design documents.
+//! An alternative API that encodes any rkyv type into a plain `Vec<u8>`. Its names and signatures follow the project's design documents.
 //!
 //! A type only has to derive rkyv's traits. It needs no [name, version or example](crate#messages), no serde and no buffer
 //! pool, and it may hold `Rc` and `Arc`. The bytes are a bare archive, the same as those of `rkyv::to_bytes`.

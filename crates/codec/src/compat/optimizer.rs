@@ -1,4 +1,4 @@
-//! Statistics by type name, and the strategies that follow from them.
+//! Collects serialisation statistics for each message type, and suggests optimizations from them.
 use std::collections::HashMap;
 use std::mem::discriminant;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const COMPRESS_ABOVE_BYTES: u16 = 1024;
 const CACHE_ABOVE: Duration = Duration::from_millis(1);
 const CACHE_TTL: Duration = Duration::from_mins(1);
 
-/// An alias for the optimizer, as used in a [`ZeroCopySystem`](super::ZeroCopySystem).
+/// Another name for `SerializationOptimizer`, used by [`ZeroCopySystem`](super::ZeroCopySystem).
 pub type PerformanceOptimizer = SerializationOptimizer;
 
 /// Statistics of a type.

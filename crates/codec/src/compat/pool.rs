@@ -9,7 +9,7 @@ const MAX_IDLE_BYTES: usize = 128 << 20;
 /// A pool of reusable byte vectors, grouped by exact capacity.
 ///
 /// It keeps at most 100 vectors per capacity. If it exceeds 1,024 distinct capacities or 128 MiB in total, it frees the largest vectors
-/// first, except those with the capacity that was just returned.
+/// first. Vectors with the same capacity as the most recently returned vector are spared.
 #[derive(Debug)]
 pub struct MemoryPool {
     idle: BTreeMap<usize, Vec<Vec<u8>>>,
@@ -23,7 +23,7 @@ pub struct MemoryPool {
 pub struct MemoryPoolStats {
     /// Bytes that were newly allocated, since the pool was made.
     pub total_allocated: usize,
-    /// Bytes that were returned and are now idle in the pool.
+    /// Total capacity in bytes of the vectors that are now idle in the pool. Despite the name, this is not a running total.
     pub total_freed: usize,
     /// Number of free lists in the pool, one per vector capacity. Includes empty lists.
     pub pool_count: usize,

@@ -5,7 +5,8 @@
 //! ```text
 //!  0  "SWtype"   6 zero u16   8 id of name and version u32   12 length of label and archive u32      16 archive
 //! ```
-//! Integers are little-endian. The length tells a label from a labelled message that is a field of a bare archive.
+//! Integers are little-endian. The label includes the message's length, so that an unlabelled archive is not taken for a labelled one just
+//! because it starts with an embedded, labelled message.
 use std::collections::HashMap;
 use std::fmt;
 
@@ -113,12 +114,12 @@ impl TypeRegistry {
         let names = std::iter::successors(Some(type_name), |name| {
             self.aliases.get(*name).map(String::as_str)
         });
-        // Aliases may form a cycle.
+        // Limit the number of lookups, because aliases may form a cycle.
         names.take(self.aliases.len() + 1).find_map(|name| self.types.get(name))
     }
 
-    /// Adds another name for a type or alias, which may be registered later. A type's own name overrides an alias. A new
-    /// alias is ignored if the registry is full.
+    /// Makes `alias` another name for `type_name`, which is a type or another alias and need not be registered yet. In lookups, a type wins
+    /// over an alias of the same name. A new alias is ignored if the registry is full.
     pub fn add_alias(&mut self, alias: &str, type_name: &str) {
         if self.aliases.len() < MAX_NAMES || self.aliases.contains_key(alias) {
             self.aliases.insert(alias.to_owned(), type_name.to_owned());
@@ -145,7 +146,7 @@ impl TypeInfo {
 }
 
 fn label_id(name: &str, version: u32) -> u32 {
-    // The factor is odd, so two versions of a name never have the same id.
+    // Multiplying by an odd number is a bijection on `u32`, so two versions of one name never get the same id.
     type_id(name) ^ version.wrapping_mul(0x9e37_79b9)
 }
 

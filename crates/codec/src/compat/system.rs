@@ -56,8 +56,8 @@ impl ZeroCopySystem {
         }
     }
 
-    /// Encodes a value of the type that is registered under this name, in the peer's encoding. A value that rkyv refuses is
-    /// encoded as JSON. Send the returned encoding with the bytes, for example as the opcode of the frame.
+    /// Encodes `value`, whose type is registered as `type_name`, in the peer's current encoding. Falls back to JSON if rkyv cannot
+    /// serialise the value. Tell the peer the returned encoding along with the bytes, for example through the WebSocket opcode.
     ///
     /// An archive begins with 16 bytes that name its type and version. `rkyv::from_bytes` still reads it.
     ///
@@ -86,8 +86,8 @@ impl ZeroCopySystem {
         Ok((encoding, message))
     }
 
-    /// Decodes a message from a peer as the type that is registered under this name. After an invalid archive, the peer gets
-    /// JSON until it sends a valid one.
+    /// Decodes `data` from `peer` as the type registered as `type_name`. If `data` is an invalid rkyv archive, later messages to the peer
+    /// are encoded as JSON until the peer sends a valid archive.
     ///
     /// # Errors
     /// [`CodecError::DeserializationFailed`], also if the name is not registered or the message names another type.
@@ -125,7 +125,8 @@ impl ZeroCopySystem {
         if !pooled {
             return Vec::with_capacity(capacity);
         }
-        // The pool matches exact sizes, which rarely repeat unless they are rounded.
+        // Round the capacity up to a power of two. The pool reuses a vector only for exactly the same capacity, and unrounded sizes rarely
+        // repeat.
         lock(&self.pool).take(capacity.checked_next_power_of_two().unwrap_or(capacity))
     }
 }

@@ -1,7 +1,8 @@
 //! Messages that control the feed: greeting and subscription.
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The first message to a peer that reads rkyv: the node's name, the position of the stream, and the types that it sends.
+/// The node's first message to a feed subscriber that reads rkyv. It announces the node's name, the position of the event stream, and the
+/// message types that the node sends.
 #[derive(
     Debug,
     Clone,
@@ -29,7 +30,7 @@ pub struct Hello {
     pub heartbeat_ms: u32,
     /// Maximum size in bytes of a message that the node accepts.
     pub max_message: u32,
-    /// Number of the dictionary that compressed messages need; 0 if none are compressed.
+    /// The id of the zstd dictionary that is needed to decompress messages, or 0 if no messages are compressed.
     pub dictionary: u32,
     /// The types that the node may send.
     pub types: Vec<TypeEntry>,
@@ -60,7 +61,7 @@ pub struct TypeEntry {
     pub fingerprint: u32,
 }
 
-/// The subscriber's filter and starting point. It replaces the previous subscription.
+/// A subscriber's request that selects which events it receives, and from which offset. It replaces the previous subscription.
 #[derive(
     Debug,
     Clone,
@@ -77,7 +78,7 @@ pub struct TypeEntry {
 pub struct Subscribe {
     /// The names of the event kinds to receive. An empty list selects all kinds.
     pub kinds: Vec<String>,
-    /// Only keys with this prefix.
+    /// Selects only events whose key starts with this prefix.
     pub prefix: String,
     /// Selects only events for objects with one of these tags. An empty list selects all objects.
     pub tags: Vec<String>,
@@ -85,11 +86,11 @@ pub struct Subscribe {
     pub from: Option<u64>,
     /// The stream epoch to which the offset `from` belongs. Offsets restart from 0 in each epoch.
     pub epoch: Option<u64>,
-    /// The reaction when the subscriber falls too far behind.
+    /// What the node does when the subscriber falls too far behind.
     pub on_lag: OnLag,
 }
 
-/// The reaction to a subscriber that falls too far behind.
+/// What the node does when a subscriber falls too far behind the event stream.
 #[derive(
     Debug,
     Clone,

@@ -1,8 +1,8 @@
 //! The checksum of a type's layout.
 //!
-//! It is the checksum of the example's archive, unless that archive can vary. rkyv inserts the entries of a `HashMap` or
-//! `HashSet` into a table of its own in the order of iteration, which is random. That order shows in the archive exactly if
-//! two keys want the same slot. The checksum is then taken of an outline of the example, in which entries are sorted.
+//! The checksum is normally taken of the archive of the type's example value. That archive can vary between runs if it holds a `HashMap` or
+//! `HashSet`: rkyv inserts the entries into its own table in iteration order, which is random, and the order matters if two keys collide.
+//! In that case, the checksum is taken of an outline of the example, a serialised form with sorted entries.
 mod outline;
 mod tables;
 
@@ -17,10 +17,11 @@ use crate::error::CodecError;
 /// Computes a checksum of a type's archived layout, from [`WireType::example`]. It changes with the fields, their order, enum tags and the
 /// format. Peers exchange it when they connect, because validation alone cannot tell types apart.
 ///
-/// It is the same at each call and in each process if the example is, whatever the order of its hash maps and sets.
+/// Equal examples give the same checksum in every call and process, whatever the iteration order of their hash maps and sets.
 pub fn fingerprint<T: WireType>() -> u32 {
     let example = T::example();
-    // Encoding fails only if the example is larger than a message. The checksum is then that of no bytes, on both sides.
+    // Encoding fails only if the example exceeds the maximum message size. Both peers then use the checksum of an empty archive, so they
+    // still agree.
     let pool = BufferPool::new(PoolConfig::tiered());
     let archive = pool.map_err(CodecError::from).and_then(|pool| RkyvCodec.encode(&example, &pool));
     let archive = archive.as_deref().unwrap_or_default();
@@ -28,7 +29,8 @@ pub fn fingerprint<T: WireType>() -> u32 {
     if archive.is_empty() || !depends_on_order(&tables::find(archive), &outline.collections) {
         return checksum(archive);
     }
-    // The sizes stand for the fields that serde skips.
+    // The outline omits the fields that serde skips. Include the sizes of the archive and its root, so that those fields still affect the
+    // checksum.
     let sizes = [archive.len(), size_of::<Archived<T>>()].map(|size| (size as u64).to_le_bytes());
     checksum(&[sizes.as_flattened(), &outline.bytes].concat())
 }

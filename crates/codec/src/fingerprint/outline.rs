@@ -1,6 +1,7 @@
-//! The outline of a value: its numbers, texts, enum tags and their types, in an order that does not depend on any hasher.
+//! Builds the outline of a value: a canonical serialisation of its contents and their types, independent of the iteration order of hash
+//! maps.
 //!
-//! Names of fields are left out, as they are in an archive. The bytes are frozen, because peers compare their checksum.
+//! Field names are left out, as they are in an archive. The format must never change, because peers compare checksums of it.
 use std::any::type_name;
 use std::hash::{Hash, Hasher};
 
@@ -8,12 +9,12 @@ use rkyv::hash::FxHasher64;
 use serde::ser::{self, Serialize, Serializer};
 use serde_json::Error;
 
-/// A hash map or set with at least two entries.
+/// Whether a hash map or set iterates in a deterministic order. Only collections with at least two entries are classified.
 pub(super) enum HashCollection {
     /// The collection iterates in the same order in every process.
     FixedOrder,
-    /// The order of iteration may differ between processes. `key_hashes` are the hashes that rkyv
-    /// computes if the keys derive `Hash`.
+    /// The iteration order may differ between processes. `key_hashes` predicts rkyv's hash of each key, assuming a derived `Hash`, so that
+    /// the archived table can be checked for collisions.
     RandomOrder { key_hashes: Vec<u64> },
 }
 
@@ -23,8 +24,9 @@ pub(super) enum HashCollection {
 pub(super) struct ValueOutline {
     pub(super) bytes: Vec<u8>,
     pub(super) collections: Vec<HashCollection>,
-    /// Reproduces the hash that rkyv computes for a map key with a derived `Hash`. The result is wrong for keys that contain sequences or
-    /// arrays. Their map then matches no archived table, and is treated as dependent on iteration order.
+    /// Hashes the value as rkyv would hash a map key with a derived `Hash`, so that collisions in the archived map can be detected. The
+    /// hash is wrong for keys that contain sequences or arrays. That is safe, because their map is then assumed to depend on iteration
+    /// order.
     hasher: FxHasher64,
 }
 
@@ -33,7 +35,8 @@ pub(super) struct UnsortedEntries<'a> {
     parent: &'a mut ValueOutline,
     items: Vec<ValueOutline>,
     key_hashes: Vec<u64>,
-    /// The name of the collection's Rust type; empty if serde does not pass the collection itself.
+    /// The name of the collection's Rust type, used to recognise hash maps and sets. It is empty if serde passes the entries one by one,
+    /// which hides the type.
     type_name: &'static str,
 }
 

@@ -9,7 +9,7 @@ const EMPTY: u8 = 0xff;
 /// The number of hash table control bytes (one per slot) that rkyv probes at a time.
 const PROBE_GROUP_SLOTS: usize = 16;
 
-/// A hash table with at least two entries.
+/// A hash table of at least two entries that was found in an rkyv archive. `controls` has one control byte per slot.
 pub(super) struct ArchivedTable<'a> {
     len: usize,
     controls: &'a [u8],

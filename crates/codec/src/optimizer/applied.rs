@@ -1,11 +1,11 @@
-//! Decisions that the program makes in place of the optimizer.
+//! Encoding settings with which the application overrides the optimizer.
 use std::time::Duration;
 
 use super::Plan;
 
 /// Encoding settings that the application has fixed for a type. The optimizer chooses the remaining settings.
 ///
-/// Sizes and times are kept as given, because the fields of a [`Plan`] are narrower.
+/// Sizes and durations are stored at full width here, because the smaller integer fields of a [`Plan`] cannot hold every value.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PlanOverrides {
     pub(crate) reserve: Option<usize>,

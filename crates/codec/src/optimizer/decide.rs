@@ -6,7 +6,7 @@ use super::TypeStats;
 /// The encoding settings for one message type: buffer size, pooling, compression and caching.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// Size of the first buffer, in bytes; 0 for the default.
+    /// Initial size in bytes of the buffer that a message is encoded into, or 0 for the default size.
     pub reserve: u32,
     /// Whether buffers are kept for reuse.
     pub pool: bool,
@@ -21,8 +21,8 @@ const POOL_AFTER_MESSAGES: u64 = 100;
 /// Smallest payload that is compressed, in bytes, for types whose average message is larger than
 /// this.
 const MIN_COMPRESS_BYTES: u16 = 1024;
-/// Smallest payload that is compressed, in bytes, for types with short messages. Even those shrink
-/// with a dictionary.
+/// Smallest payload that is compressed, in bytes, for types whose average message is at most `MIN_COMPRESS_BYTES`. It can be this low
+/// because the zstd dictionary shrinks even short payloads.
 const MIN_SHORT_COMPRESS_BYTES: u16 = 64;
 /// Compression stays on while the ratio of compressed to plain size is below this.
 const STOP_COMPRESSION_RATIO: f64 = 0.8;
@@ -40,8 +40,8 @@ pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
     if stats.measured == 0 {
         return now;
     }
-    // The recent maximum, because the mean would be too small for half of the messages. It is lowered only when it is more
-    // than twice the need, so that it does not change with every message.
+    // Size the buffer for the largest recent message, because the mean would be too small for half of the messages. Shrink the reservation
+    // only when it is more than twice that size, so that it does not change with every message.
     let wanted = u32::try_from(stats.recent_max.next_multiple_of(64)).unwrap_or(u32::MAX);
     let settled = now.reserve >= wanted && now.reserve / 2 <= wanted;
     let reserve = if settled { now.reserve } else { wanted };

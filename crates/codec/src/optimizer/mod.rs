@@ -1,8 +1,8 @@
 //! Measures how types are encoded, and plans how to encode the next message of each. The [`Encoder`](crate::Encoder) follows
 //! the plan.
 //!
-//! After the first few, only one message in 64 is measured, so the cost is too small to measure. A plan is a pure function
-//! of the statistics ([`decide()`]), with hysteresis, and is published in one atomic word.
+//! After a short warm-up, only one message in 64 is measured, so the overhead is negligible. A plan is a pure function of the statistics
+//! ([`decide()`]), with hysteresis, and is published in one atomic word.
 mod applied;
 mod decide;
 mod strategy;
@@ -22,19 +22,19 @@ pub use strategy::OptimizationStrategy;
 pub enum OptimizerMode {
     /// The optimizer does nothing. All types are encoded in the same way.
     Off,
-    /// The optimizer measures and reports plans, but they are not followed.
+    /// The optimizer measures messages and reports the settings that it would choose, but the encoder does not use them.
     Observe,
     /// The optimizer measures, and the encoder follows its plans.
     #[default]
     On,
 }
 
-/// Statistics of a type. Times and sizes are those of the measured messages.
+/// Encoding statistics of one message type. Only a sample of the messages is measured for time and size.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct TypeStats {
     /// Messages written.
     pub serialization_count: u64,
-    /// Messages that were measured.
+    /// Number of messages that were sampled for their size and encoding time.
     pub measured: u64,
     /// Total time spent encoding the measured messages.
     pub total_serialization_time: Duration,
@@ -54,7 +54,8 @@ pub struct TypeStats {
     pub reused: u64,
 }
 
-/// Statistics and plans by type. Shared by all threads that write.
+/// Collects encoding statistics for each message type, and chooses the type's buffer size, pooling, compression and caching from them.
+/// Shared by all encoding threads.
 #[derive(Debug)]
 pub struct SerializationOptimizer {
     mode: OptimizerMode,
@@ -69,8 +70,8 @@ pub(crate) struct TypeProfile {
     name: &'static str,
     mode: OptimizerMode,
     count: AtomicU64,
-    /// The packed [`Plan`]. It is written only while `known` is locked, so that a new measurement cannot overwrite a concurrent override by
-    /// the application.
+    /// The current [`Plan`], packed into a `u64`. It is written only under the `known` mutex, so that a plan computed from a new
+    /// measurement cannot overwrite the application's concurrent override.
     plan: AtomicU64,
     /// The application's override for the minimum payload size to compress, or [`AUTO_THRESHOLD`] if there is none. It is atomic because it
     /// is read for every payload.
@@ -108,7 +109,7 @@ impl SerializationOptimizer {
             return slot;
         }
         let mut slots = self.slots.write();
-        // Another thread may have added the slot since.
+        // Check again, because another thread may have added the profile before this thread got the write lock.
         if let Some(slot) = slots.iter().find(|slot| slot.name == name) {
             return slot.clone();
         }
@@ -125,7 +126,7 @@ impl SerializationOptimizer {
     }
 
     fn find(&self, name: &str) -> Option<Arc<TypeProfile>> {
-        // Equal names nearly always have the same address.
+        // Compare the pointers first as a fast path, because equal names are nearly always the same static string.
         let same = |slot: &&Arc<TypeProfile>| std::ptr::eq(slot.name, name) || slot.name == name;
         self.slots.read().iter().find(same).cloned()
     }
@@ -169,7 +170,8 @@ impl TypeProfile {
         if self.mode == OptimizerMode::Off {
             return (Plan::default(), false);
         }
-        // Two separate steps: a race may miscount a message, but no thread waits for another.
+        // Use a load and a store instead of an atomic increment, so that no thread waits for another. A race may miscount a message, which
+        // is acceptable.
         let turn = self.count.load(Ordering::Relaxed);
         self.count.store(turn + 1, Ordering::Relaxed);
         (self.effective_plan(), turn < WARMUP_MESSAGES || turn.is_multiple_of(SAMPLE_EVERY))
@@ -200,7 +202,8 @@ impl TypeProfile {
         self.known.lock().applied.keep_for.unwrap_or_else(planned)
     }
 
-    /// Whether to compress a payload of this length. Types that did not shrink enough are tried again now and then.
+    /// Whether to compress a payload of `len` bytes. If compression is off because the type compressed poorly, one message in
+    /// `SAMPLE_EVERY` is still compressed, to notice when that changes.
     pub(crate) fn should_compress(&self, len: usize) -> bool {
         if self.mode != OptimizerMode::On {
             return true;

@@ -1,4 +1,4 @@
-//! A [`Plan`] as a list of strategies, for programs that choose their own.
+//! Converts between a [`Plan`] and a list of strategies, so that an application can inspect or override the encoding settings.
 use std::time::Duration;
 
 use super::{Plan, PlanOverrides, SerializationOptimizer};

@@ -27,7 +27,7 @@ pub enum CloseCode {
     Lagging = 4008,
     /// The connection timed out because the peer sent nothing.
     Silent = 4012,
-    /// Too many commands.
+    /// The client sent too many commands.
     TooMany = 4029,
 }
 

@@ -47,7 +47,7 @@ pub fn inflate(packed: &[u8], limit: usize) -> Result<Vec<u8>, Violation> {
         let used = usize::try_from(stream.total_in() - before_in).unwrap_or(usize::MAX);
         input = input.get(used..).unwrap_or_default();
         match status {
-            // A final block. Any further bytes begin a new stream (RFC 7692 §7.2.3.5).
+            // The deflate stream ended with a final block. Any remaining input begins a new stream (RFC 7692 §7.2.3.5).
             Status::StreamEnd if input.is_empty() => return Ok(plain),
             Status::StreamEnd => stream.reset(false),
             _ if plain.len() == plain.capacity() => {

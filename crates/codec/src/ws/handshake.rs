@@ -37,7 +37,8 @@ pub fn tokens(value: &str) -> impl Iterator<Item = &str> + Clone {
     value.split(',').map(str::trim).filter(|token| !token.is_empty())
 }
 
-/// The answer to a `Sec-WebSocket-Extensions` header, if it has an acceptable offer of permessage-deflate.
+/// Returns the `Sec-WebSocket-Extensions` response value for the request header `value`, or `None` if the request has no acceptable
+/// permessage-deflate offer.
 ///
 /// Offers that limit the server's window are declined, because the compressor supports only one size.
 ///
@@ -52,7 +53,7 @@ pub fn answer_deflate(value: &str) -> Option<&'static str> {
         let mut parts = offer.split(';').map(str::trim);
         let is_accepted =
             parts.next() == Some("permessage-deflate") && are_parameters_acceptable(parts);
-        // An offer that names the server's window is accepted only by an answer that names it too (RFC 7692, 7.1.2.1).
+        // If the offer includes `server_max_window_bits`, the response must include it too (RFC 7692 §7.1.2.1).
         let answer = if offer.contains("server_max_window_bits") {
             DEFLATE_ANSWER_WITH_WINDOW
         } else {

@@ -1,4 +1,4 @@
-//! A reader of frames: bytes in pieces of any size in, messages out.
+//! An incremental WebSocket reader, which parses input of any chunk size into messages.
 //!
 //! A message that arrives in one piece is unmasked in place and returned as a slice. Others are gathered, up to the limit.
 //! An idle connection has no buffer.
@@ -102,8 +102,8 @@ impl FrameReader {
         }
     }
 
-    /// Takes the reader, and leaves a new one in its place. The struct that owns the reader can then be borrowed mutably while a message
-    /// still borrows from the reader.
+    /// Moves the reader out of `self`, leaving a new reader with the same settings. Messages borrow from the reader, so this lets the
+    /// reader's owner be mutated while it handles a message.
     #[must_use]
     pub fn take(&mut self) -> Self {
         let fresh = Self::new(self.role, self.limits, self.deflate);
@@ -278,7 +278,7 @@ impl FrameReader {
         }
         let key = (head[1] & 0x80 != 0).then(|| std::array::from_fn(|n| head[key_at + n]));
         if opcode < 8 {
-            // Check the limit before any byte is kept.
+            // Check the message size limit before buffering any of this frame's payload.
             let room = self.limits.max_message - self.message.len().min(self.limits.max_message);
             if len > room as u64 {
                 return Err(TOO_BIG);
@@ -341,7 +341,8 @@ fn parse_control(opcode: u8, payload: &[u8]) -> Result<Incoming<'_>, Violation> 
     }
 }
 
-/// Continues the UTF-8 check of a text, and returns the length of its valid part. The last character may be incomplete.
+/// Validates `text` as UTF-8, skipping the first `checked` bytes, which are known to be valid. Returns the length of the valid prefix. An
+/// incomplete character at the end is not an error.
 fn check_text(text: &[u8], checked: usize) -> Result<usize, Violation> {
     match simdutf8::compat::from_utf8(&text[checked..]) {
         Ok(_) => Ok(text.len()),

@@ -1,4 +1,4 @@
-//! Groups queued packets into messages. A pure function.
+//! Groups queued packets into messages for UDP segmentation offload (GSO). This module does no I/O.
 use std::net::SocketAddr;
 use std::ops::Range;
 

@@ -27,7 +27,8 @@ pub struct Pacer {
     at: Option<Duration>,
 }
 
-/// The token bucket credit that one packet or byte costs.
+/// The amount of `Pacer::credit` that equals one token (a packet or byte). The scale of 10^9 makes the refill per nanosecond a whole
+/// number.
 const CREDIT_PER_UNIT: u128 = 1_000_000_000;
 
 impl Pacer {

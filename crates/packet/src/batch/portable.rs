@@ -33,8 +33,8 @@ pub(super) fn receive(
     for (n, buffer) in buffers.iter_mut().enumerate() {
         match receive_from(socket, buffer.as_mut_capacity()) {
             Ok((len, from)) => {
-                // Truncation is not reported. But buffers are longer than the longest expected
-                // datagram, so a full one was truncated.
+                // This call does not report truncation. Each buffer is longer than the longest expected datagram, so treat a full buffer as
+                // a truncated datagram.
                 let truncated = len == buffer.capacity();
                 into.push(IncomingMessage {
                     from,

@@ -72,7 +72,7 @@ pub struct ReceiveStats {
     pub datagrams: u64,
     /// Total bytes of the received datagrams.
     pub bytes: u64,
-    /// Number of receive system calls, not counting attempts to receive a batch that returned nothing.
+    /// Number of receive system calls. Attempts that found no datagram at all are not counted.
     pub calls: u64,
     /// Messages received from the kernel. Each holds one or several datagrams.
     pub messages: u64,
@@ -80,8 +80,8 @@ pub struct ReceiveStats {
     pub truncated: u64,
     /// Datagrams that the socket dropped because the program did not receive them in time, if the kernel reports that.
     pub dropped: u64,
-    /// Number of messages dropped because they could not be split into datagrams. This happens if other ancillary data enabled on the
-    /// socket fills the control buffer, so that the GRO segment length is lost.
+    /// Number of messages dropped because the boundaries of their coalesced (GRO) datagrams were unknown. The kernel reports the datagram
+    /// length as ancillary data, which is lost if other socket options fill the control buffer.
     pub inseparable: u64,
 }
 
@@ -100,7 +100,8 @@ impl BatchReceiver {
         }
         let joined = join_received(&socket, options.offload == Offload::Auto);
         let portable = options.offload == Offload::Portable || !HAS_BATCHES;
-        // With one more byte, a truncated datagram differs from one of the expected length.
+        // The portable path detects truncation by a full buffer. Add one byte, so that a datagram of exactly `mtu` bytes does not look
+        // truncated.
         let mtu = options.mtu.max(1).saturating_add(usize::from(portable));
         let buffer_len = if joined { 64 << 10 } else { mtu };
         let pool = match options.pool {
@@ -161,7 +162,8 @@ impl BatchReceiver {
         self.filter_and_count()
     }
 
-    /// Updates the statistics, and drops messages whose datagrams cannot be separated. Returns the number of datagrams.
+    /// Updates the statistics for the received batch, and returns its number of datagrams. Drops messages whose GRO segment length may have
+    /// been lost, because they cannot be split into datagrams.
     fn filter_and_count(&mut self) -> Result<usize, PacketError> {
         for (buffer, message) in self.buffers.iter_mut().zip(&mut self.received) {
             if self.joined && is_inseparable(message) {
@@ -214,7 +216,7 @@ impl BatchReceiver {
             self.sharing_stopped = fresh.is_err();
             let packet = std::mem::replace(buffer, fresh?).share();
             let pieces = split_datagrams(message);
-            // Without a sender, the message counts as empty.
+            // Mark the message as consumed. Later calls skip a message that has no sender.
             message.from = None;
             for (from, range, truncated) in pieces {
                 if let Some(datagram) = packet.get(range) {

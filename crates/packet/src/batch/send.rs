@@ -64,8 +64,8 @@ pub struct BatchSender<P = Bytes> {
     packets: VecDeque<P>,
     groups: Vec<PacketGroup>,
     refused: Vec<Refused<P>>,
-    /// Destinations for which segmentation offload failed, as `(address, length)`. Packets of at least that length are sent without
-    /// offload.
+    /// Destinations for which segmentation offload (GSO) failed, as `(address, length)`. Packets of at least that length are sent to that
+    /// address individually.
     apart: Vec<(IpAddr, usize)>,
     stats: SendStats,
     many: SendMany,
@@ -113,7 +113,8 @@ pub struct SendStats {
 
 /// Maximum number of messages that one system call sends.
 const MAX_MESSAGES: usize = 64;
-/// Maximum length of two lists: the rejected datagrams, and the destinations that do not support segmentation offload.
+/// Maximum number of entries in each of a sender's two failure lists: the refused datagrams, and the destinations for which segmentation
+/// offload failed.
 const MAX_REMEMBERED: usize = 64;
 
 impl<P: AsRef<[u8]>> BatchSender<P> {
@@ -291,11 +292,12 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         let joined = self.groups.first().is_some_and(|group| group.segment.is_some());
         match (error.kind(), refusal(&error, joined)) {
             (io::ErrorKind::WouldBlock, _) => Err(error),
-            // The error is about an earlier packet, and this one was not tried.
+            // Keep the packet for a retry, because it was not tried: the call was interrupted, or reported an error caused by an earlier
+            // packet.
             (io::ErrorKind::Interrupted | io::ErrorKind::ConnectionRefused, _) => Ok(()),
             (_, SendRefusal::Joining { by_length }) => {
-                // Send them one by one, now and later. The cause may be a length above the route's MTU, so shorter packets may
-                // still be joined.
+                // Segmentation offload failed, so send packets to this destination individually from now on. If the cause may be a length
+                // above the route's MTU, shorter packets still use offload.
                 self.stats.apart += 1;
                 if let (Some(to), Some(packet)) = (self.to.front(), self.packets.front()) {
                     if self.apart.len() >= MAX_REMEMBERED {

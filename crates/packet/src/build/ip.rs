@@ -107,7 +107,7 @@ impl OuterHeaders {
     fn write_v4(&self, header: &mut [u8], total: u16, protocol: u8, from: Ipv4Addr, to: Ipv4Addr) {
         let [total_high, total_low] = total.to_be_bytes();
         let [id_high, id_low] = self.identification.to_be_bytes();
-        // 20 to 60 bytes in units of four, which fits four bits.
+        // The IHL field counts 4-byte words. A header has at most 60 bytes, so the count fits into the field's four bits.
         let words = u8::try_from(header.len() / 4).unwrap_or(15);
         let flags = if self.dont_fragment { 0x40 } else { 0 };
         let [s0, s1, s2, s3] = from.octets();

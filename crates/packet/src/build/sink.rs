@@ -28,8 +28,8 @@ pub enum Direct {}
 
 /// Marks a sink type that reaches its buffer through `Deref`. `Via` describes the remaining dereferences.
 ///
-/// A generic parameter gets no deref coercion, so an implementation has to follow the chain. Without `Via`, that implementation would
-/// overlap with those of the buffers, which dereference to their bytes.
+/// Deref coercion does not apply to generic arguments, so a blanket impl covers wrappers such as `Box`. The buffers implement `DerefMut`
+/// too, so the blanket impl would overlap with their impls without this marker.
 pub struct Dereferenced<Via>(PhantomData<Via>);
 
 impl<B: DerefMut<Target: Append<Via>> + ?Sized, Via> Append<Dereferenced<Via>> for B {

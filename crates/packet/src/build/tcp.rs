@@ -145,7 +145,7 @@ impl Sealed for TcpHeader {
         fields.put(&self.ports.1.to_be_bytes());
         fields.put(&self.sequence.to_be_bytes());
         fields.put(&self.acknowledgement.to_be_bytes());
-        // 20 to 60 bytes in units of four, which fits four bits.
+        // The data offset field counts 4-byte words. A header has at most 60 bytes, so the count fits into the field's four bits.
         let words = u8::try_from(header_len / 4).unwrap_or(15);
         fields.put(&[words << 4, self.flags.0]);
         fields.put(&self.window.to_be_bytes());

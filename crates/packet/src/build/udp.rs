@@ -48,14 +48,14 @@ impl Sealed for UdpHeader {
     fn write(&self, out: &mut Writer<'_>, addresses: &Addresses, payload: &[u8]) {
         let len = 8 + payload.len();
         let [[s0, s1], [d0, d1]] = [self.ports.0.to_be_bytes(), self.ports.1.to_be_bytes()];
-        // The IP layer has checked that it fits.
+        // The length fits into 16 bits, because that was checked when the IP header was written.
         let [l0, l1] = u16::try_from(len).unwrap_or(u16::MAX).to_be_bytes();
         let mut header = [s0, s1, d0, d1, l0, l1, 0, 0];
         let mut sum = Checksum::new();
         addresses.add_pseudo_header(&mut sum, protocol::UDP, len);
         sum.add(&header);
         sum.add(payload);
-        // Zero would mean that there is no checksum, so send the other zero of one's complement, which is an equal sum.
+        // In UDP, a checksum of 0 means "no checksum". Send 0xffff instead, which is equal to 0 in one's complement.
         let sum = match sum.finish() {
             0 => u16::MAX,
             sum => sum,

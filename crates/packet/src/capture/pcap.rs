@@ -151,7 +151,8 @@ impl<R: Read> Reader<R> {
             }
         };
         let mut reader = Self { input, big_endian, nanoseconds, link_type: 0 };
-        // The upper six bits give the length of the frame check sequence behind each frame, if there is one.
+        // Mask off the upper six bits, which are not part of the link type. They give the length of each frame's check sequence (FCS), if
+        // any.
         reader.link_type = reader.u32_at(&header, 20) & 0x03ff_ffff;
         Ok(reader)
     }

@@ -70,9 +70,8 @@ impl<R: Read> Reader<R> {
         reader.finish_block().map(|()| reader)
     }
 
-    /// Reads the next packet into `buffer`, which grows as needed. Returns the packet and the link type of its interface
-    /// (see [`super::pcap::LINKTYPE_ETHERNET`]), or `None` at the end of the file. The time of a simple packet is 0, because
-    /// it has none.
+    /// Reads the next packet into `buffer`, which grows as needed. Returns `(link type, packet)`, or `None` at the end of the file. The
+    /// link type is a value such as [`super::pcap::LINKTYPE_ETHERNET`]. A Simple Packet Block has no timestamp, so its packet's time is 0.
     ///
     /// # Errors
     /// [`PacketError::Truncated`] when the file ends within a block, or a block within a field;
@@ -128,10 +127,11 @@ impl<R: Read> Reader<R> {
         if self.len == 0 && kind != SECTION {
             return Err(bad_field("first block", kind, "is not that of a pcapng file"));
         }
-        // Type and length before the body, and the length again behind it.
+        // A block has 12 bytes of framing: its type and length before the body, and the length again after the body.
         let mut around = 12;
         if kind == SECTION {
-            // The type of a section reads the same in both byte orders. A later field tells which one the section uses.
+            // A section header's block type reads the same in both byte orders. Read the byte-order magic that follows to learn the
+            // section's byte order.
             self.left = 4;
             around = 16;
             let order: [u8; 4] = self.take()?;
@@ -173,7 +173,7 @@ impl<R: Read> Reader<R> {
             let option: [u8; 4] = self.take()?;
             match (self.u16_at(&option, 0), self.u16_at(&option, 2)) {
                 (0, _) => break,
-                // Units of its time stamps: a negative power of ten, or of two.
+                // Option `if_tsresol` gives the timestamp unit as a negative power of ten, or of two if the top bit is set.
                 (9, 1) => {
                     let [power, ..] = self.take::<4>()?;
                     let base = if power < 0x80 { 10u64 } else { 2 };
@@ -183,7 +183,7 @@ impl<R: Read> Reader<R> {
                         bad_field("resolution", power.into(), "is finer than can be")
                     })?;
                 }
-                // Seconds to be added to them.
+                // Option `if_tsoffset` gives the number of seconds to add to each timestamp.
                 (14, 8) => {
                     let offset = self.take()?;
                     interface.offset = i64::from_le_bytes(self.little_endian(offset));

@@ -58,8 +58,7 @@ pub struct Captured<'a> {
     pub time: Duration,
     /// The packet's bytes, from the Ethernet header on.
     pub bytes: &'a [u8],
-    /// The packet's original length. It is more than that of `bytes` if the packet was truncated to
-    /// fit a block.
+    /// The packet's original length. It exceeds `bytes.len()` if the packet was truncated to fit into a ring block.
     pub original_len: u32,
     /// The packet's outermost VLAN tag. The kernel removes it from the frame, so it is neither in
     /// `bytes` nor in `original_len`.
@@ -153,8 +152,8 @@ impl CaptureRing {
             let ready = self.ring.poll(at_most).map_err(|source| self.io_error(source))?;
             if self.ring.block(self.next).is_none() {
                 if ready {
-                    // The socket is ready because of an error, not a block. Report it, or a caller that retries would never
-                    // wait.
+                    // The socket is ready but has no block, so it has a pending error. Take and report the error, or every later poll would
+                    // return at once and a retrying caller would spin.
                     self.ring.take_error().map_err(|source| self.io_error(source))?;
                 }
                 return Ok(None);
@@ -167,8 +166,8 @@ impl CaptureRing {
 
     /// Waits up to `at_most` for the next packet, and returns a copy with its VLAN tag restored, or `None` on timeout.
     ///
-    /// This method buffers a whole block of packets. The zero-copy alternative, [`Self::next_block`], does not return those buffered
-    /// packets.
+    /// This method copies a whole block of packets into an internal queue. Take care when mixing it with the zero-copy
+    /// [`Self::next_block`], which skips the packets in that queue.
     ///
     /// # Errors
     /// As [`Self::next_block`].
@@ -188,7 +187,7 @@ impl CaptureRing {
     /// # Errors
     /// [`PacketError::Io`].
     pub fn stats(&mut self) -> Result<CaptureStats, PacketError> {
-        // The kernel resets its counters with each reading.
+        // Accumulate the counters here, because the kernel resets them each time they are read.
         let since = self.ring.stats().map_err(|source| self.io_error(source))?;
         self.stats.packets += u64::from(since.packets);
         self.stats.drops += u64::from(since.drops);

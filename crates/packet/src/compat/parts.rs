@@ -8,7 +8,7 @@ use crate::overlay::{
 const TYPE: usize = 14;
 /// Byte offset of the subtype field in an overlay message.
 const SUBTYPE: usize = 15;
-/// Byte offset of the body in an overlay message.
+/// Byte offset of the body in an overlay message, after the Ethernet header and the type and subtype bytes.
 const BODY: usize = 16;
 
 fn flat_from(offset: usize, packet: PacketType<'_>) -> Vec<u8> {

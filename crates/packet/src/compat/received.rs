@@ -21,9 +21,8 @@ pub struct ReceivedPacket {
 }
 
 impl BatchReceiver {
-    /// Waits for datagrams, with a timeout, and returns one batch of them in the order of their arrival. It is empty after the timeout. No
-    /// payload is copied, and with a warm pool only the vector is allocated. [`Self::receive`] and [`Self::share`] avoid that allocation
-    /// too.
+    /// Waits up to `at_most` for datagrams, and returns one batch in arrival order, or an empty vector on timeout. No payload is copied,
+    /// and once the buffer pool is warm, only the vector is allocated. [`Self::receive`] and [`Self::share`] avoid that allocation too.
     ///
     /// # Errors
     /// [`PacketError::Io`], and [`PacketError::Buffer`] if the pool is exhausted. Drop some packets then: the next call returns the

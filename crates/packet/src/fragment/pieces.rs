@@ -65,13 +65,15 @@ impl PartialDatagram {
         let last = self.list.last().map_or(0, Piece::end);
         let overlaps = before.is_some_and(|piece| piece.end() > start)
             || self.list.get(at).is_some_and(|piece| piece.offset < end)
-            // The fragment is beyond the known end, or claims to be the last although there is one behind it.
+            // A conflict about the datagram's end also counts as an overlap: data past the known end, a second final fragment, or a final
+            // fragment with data after it.
             || self.end.is_some_and(|known| end > known || !fragment.more)
             || !fragment.more && last > end;
         if overlaps {
             return AddOutcome::Overlap;
         }
-        // The whole packet gets the header of the first fragment, which may be longer than the others.
+        // Check the size with the first fragment's header, because the reassembled packet uses it, and it may be longer than the other
+        // fragments' headers.
         let header = if start == 0 { fragment.header } else { &self.header };
         if self.list.len() >= max_fragments || counted_header_len(header) + last.max(end) > MAX_LEN
         {
@@ -120,7 +122,7 @@ pub(super) fn assemble_packet<'a>(
     let mut whole = BytesMut::with_capacity(header.len() + payload);
     whole.extend_from_slice(header);
     payloads.for_each(|payload| whole.extend_from_slice(payload));
-    // It fits the field, as was checked when the fragments were added.
+    // The length fits into 16 bits, because it was checked when the fragments were added.
     let len = u16::try_from(counted_header_len(header) + payload).unwrap_or(u16::MAX);
     if header[0] >> 4 == 6 {
         whole[4..6].copy_from_slice(&len.to_be_bytes());

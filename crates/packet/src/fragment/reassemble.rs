@@ -63,8 +63,8 @@ pub enum Outcome {
     Complete(Bytes),
     /// The fragment was received before.
     Duplicate,
-    /// The fragment's whole datagram was dropped, because it was evicted, or its fragments overlap or exceed a limit. Except after an
-    /// eviction, later fragments of the datagram are dropped too.
+    /// The fragment's whole datagram was dropped. If its fragments overlapped or exceeded a limit, its later fragments are dropped too. If
+    /// it was evicted to free memory, later fragments start a new reassembly.
     Discarded,
 }
 
@@ -113,7 +113,7 @@ pub struct ReassemblyStats {
 pub struct Reassembler {
     limits: Limits,
     waiting: HashMap<Key, Datagram>,
-    /// No datagram expires before this time.
+    /// The earliest time at which a buffered datagram can expire. `expire` skips its scan until then.
     due: Option<Duration>,
     bytes: usize,
     stats: ReassemblyStats,
@@ -197,7 +197,8 @@ impl Reassembler {
     ) -> Result<Outcome, PacketError> {
         let ip = Ipv6::parse(packet)?;
         let mut headers = ip.extensions();
-        // Offset of the "next header" field in the last header before the fragment header, and the end of that header.
+        // Track the header that precedes the fragment header: `last` is the offset of its "next header" field, and `end` is the offset at
+        // which it ends.
         let mut last = 6;
         let mut end = Ipv6::HEADER_BYTES;
         let found = loop {
@@ -214,7 +215,7 @@ impl Reassembler {
             protocol: 0,
             vlan,
         };
-        // The headers up to the fragment header, which is removed from the chain.
+        // Copy the headers that precede the fragment header, and unlink the fragment header from the chain.
         let mut unfragmented = [0; 256];
         let header = unfragmented
             .get_mut(..end)
@@ -259,7 +260,7 @@ impl Reassembler {
 
     /// Drops the datagrams whose reassembly timeout has passed. This also happens automatically before a fragment is buffered.
     pub fn expire(&mut self, now: Duration) {
-        // Do not search all waiting datagrams for each fragment.
+        // Return early if no datagram can have expired yet, to avoid scanning all datagrams for every fragment.
         if self.due.is_none_or(|due| now <= due) {
             return;
         }
@@ -312,7 +313,7 @@ impl Reassembler {
                 }
                 self.bytes += fragment.payload.len();
                 self.evict_bytes();
-                // The datagram may have been dropped itself, if its own source uses most.
+                // The eviction may have removed this very datagram, if its source holds the most bytes.
                 let kept = self.waiting.contains_key(&key);
                 if kept { Outcome::Waiting } else { Outcome::Discarded }
             }
@@ -341,8 +342,8 @@ impl Reassembler {
             self.evict_oldest(|key, _| key.from == source);
         }
         while self.waiting.len() >= datagrams.max(1) {
-            // Forget discarded datagrams first. Then take from the source with the most, so that many small datagrams cannot
-            // displace a few others.
+            // Evict the entries of already discarded datagrams first. Then evict from the source with the most datagrams, so that a flood
+            // of small datagrams cannot displace other sources.
             if !self.evict_oldest(|_, datagram| datagram.bytes() == 0) {
                 self.evict_greediest(|_| 1);
             }

@@ -28,11 +28,11 @@ pub(super) fn check_extent(
     Ok(())
 }
 
-/// Returns the total length of the IPv6 headers after those that every fragment repeats: the remaining extension headers, plus a TCP, UDP
-/// or ICMPv6 header. Counting stops at any other header that [`ExtensionHeaders`] does not parse.
+/// Returns the total length of the IPv6 extension headers left in `headers`, plus the TCP, UDP or ICMPv6 header after them. `headers` must
+/// start at the fragmentable part of the packet. Counting stops at any other header that [`ExtensionHeaders`] does not parse.
 ///
-/// The first fragment has to contain the whole chain (RFC 7112, RFC 8200 §4.5), because filters that see only fragments
-/// decide by it.
+/// The first fragment must contain all these headers (RFC 7112, RFC 8200 §4.5), because firewalls that do not reassemble packets need them
+/// for filtering.
 ///
 /// # Errors
 /// [`PacketError::BadField`] when the bytes end before the chain does, and for a fragment within a fragment.
@@ -51,7 +51,7 @@ pub(super) fn header_chain_len(mut headers: ExtensionHeaders<'_>) -> Result<usiz
     }
     let rest = headers.rest();
     let upper = match headers.next_header() {
-        // The header's length field, if present, includes the options.
+        // TCP's data offset gives the header length including options. Assume the minimum of 20 bytes if that field is cut off.
         protocol::TCP => rest.get(12).map_or(20, |offset| usize::from(offset >> 4) * 4).max(20),
         protocol::UDP | protocol::ICMPV6 => 8,
         _ => 0,

@@ -48,7 +48,7 @@ pub fn fragment_v4(
     }
     let copied = later_fragment_header(&ip)?;
     let mut at = 0;
-    // At least one fragment, because the headers alone may be too long.
+    // Run at least once even if the payload is empty, so that a header that alone exceeds the MTU is reported as an error.
     while at == 0 || at < payload.len() {
         let header: &[u8] = if at == 0 { ip.header() } else { copied.get() };
         let room = mtu.saturating_sub(header.len()) / 8 * 8;
@@ -60,7 +60,7 @@ pub fn fragment_v4(
         scratch.clear();
         scratch.extend_from_slice(header);
         scratch.extend_from_slice(&payload[at..at + len]);
-        // A packet has 65535 bytes at most, as was checked: the numbers fit.
+        // Length and offset fit into their fields, because the packet was checked to have at most 65535 bytes.
         let total = u16::try_from(header.len() + len).unwrap_or(u16::MAX);
         let offset = u16::try_from((ip.fragment_offset() + at) / 8).unwrap_or(u16::MAX);
         let flags = if more { 0x2000 } else { 0 };
@@ -98,7 +98,7 @@ fn later_fragment_header(ip: &Ipv4<'_>) -> Result<Header, PacketError> {
             continue;
         }
         let len = 2 + option.data.len();
-        // They fitted the header that they come from.
+        // The copied options always fit, because they are a subset of the original header's options.
         if let Some(room) = header.bytes.get_mut(header.len..header.len + len) {
             room[0] = option.kind;
             room[1] = u8::try_from(len).unwrap_or(u8::MAX);
@@ -152,7 +152,7 @@ pub fn fragment_v6(
         let more = at + piece.len() < payload.len();
         scratch.clear();
         scratch.extend_from_slice(repeated);
-        // A packet has 65535 bytes at most: the numbers fit.
+        // Offset and length fit into 16 bits, because an IPv6 payload has at most 65535 bytes.
         let offset = u16::try_from(at).unwrap_or(u16::MAX) & 0xfff8 | u16::from(more);
         scratch.extend_from_slice(&[next, 0]);
         scratch.extend_from_slice(&offset.to_be_bytes());
@@ -196,7 +196,8 @@ fn find_repeated_headers<'a>(ip: &Ipv6<'a>) -> Result<Repeated<'a>, PacketError>
                     rule: "says that the packet is a fragment already",
                 });
             }
-            // Repeated only if a routing header follows, because the routers that it lists read these options, too.
+            // Destination options are repeated in each fragment only if a routing header follows, because the listed routers then read
+            // them. The `Routing` arm covers that case.
             ExtensionHeader::DestinationOptions(_) => {}
         }
     }

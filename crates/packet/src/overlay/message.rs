@@ -145,8 +145,9 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Encodes everything before the payload, and calls `put` with those bytes. Each message kind uses a fixed-size array, so the copy
-    /// needs no loop or bounds check. `put` must be inlined too, or the array goes through the stack and `memcpy`.
+    /// Encodes everything before the payload, and calls `put` with those bytes. Each message kind is encoded into a fixed-size array, so
+    /// that `put` can copy it without a loop or bounds check. That works only if `put` is inlined. Otherwise the array is built on the
+    /// stack and copied with `memcpy`.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the lengths are known only where this is inlined")]
     fn with_head<R>(&self, put: impl FnOnce(&[u8]) -> R) -> R {
@@ -222,8 +223,8 @@ impl PacketType<'_> {
 impl From<&Message<'_>> for Vec<u8> {
     #[inline]
     fn from(message: &Message<'_>) -> Self {
-        // Each control message allocates first, with its constant size, and then writes its fields straight from the message. So no
-        // field waits on the stack during the allocation, and the checks of the capacity vanish.
+        // For control messages, allocate a vector of constant size first, and then write the fields into it. The compiler can then drop the
+        // capacity checks, and need not save fields on the stack across the allocation.
         match &message.packet {
             PacketType::Control(Control::Heartbeat(heartbeat)) => {
                 let mut flat = message.vec_with_header(Heartbeat::BODY_BYTES);

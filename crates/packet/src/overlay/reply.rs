@@ -12,7 +12,7 @@ pub enum Destination {
     Tap,
 }
 
-/// One message or frame to send, in one or several pieces.
+/// An outgoing packet and its destination (network link or TAP device). The bytes are in one buffer or in several.
 ///
 /// Send each reply with exactly one system call, because packet sockets and TAP devices treat every write as a separate packet.
 ///

@@ -37,7 +37,7 @@ pub(super) fn socket_map(queues: u32) -> io::Result<OwnedFd> {
     const MAP_CREATE: c_long = 0;
     const XSKMAP: u32 = 17;
     let mut attributes = [0; 32];
-    // Type, key bytes, value bytes, entries.
+    // These are the fields `map_type`, `key_size`, `value_size` and `max_entries` of `bpf_attr`.
     attributes[..4].copy_from_slice(&[XSKMAP, 4, 4, queues]);
     owned(bpf(MAP_CREATE, &mut attributes)?)
 }
@@ -51,7 +51,7 @@ pub(super) fn put(map: BorrowedFd<'_>, queue: u32, socket: BorrowedFd<'_>) -> io
     attributes[0] = word(map);
     attributes[2..4].copy_from_slice(&pointer(&raw const key));
     attributes[4..6].copy_from_slice(&pointer(&raw const value));
-    // The pointers are to four bytes each, as the map was made, and live until the call returns.
+    // The kernel can safely read both pointers: `key` and `value` have the four bytes that the map expects, and outlive the call.
     bpf(MAP_UPDATE, &mut attributes).map(drop)
 }
 
@@ -59,7 +59,8 @@ pub(super) fn put(map: BorrowedFd<'_>, queue: u32, socket: BorrowedFd<'_>) -> io
 pub(super) fn load(map: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     const PROG_LOAD: c_long = 5;
     const XDP: u32 = 6;
-    // One instruction: operation, registers (source in the upper half), offset, value.
+    // Encodes one eBPF instruction: opcode, registers (source in the upper four bits, destination in the lower four), offset and immediate
+    // value.
     let instruction = |operation: u8, registers: u8, offset: i16, value: u32| {
         let [low, high] = offset.to_ne_bytes();
         let [a, b, c, d] = value.to_ne_bytes();
@@ -68,7 +69,7 @@ pub(super) fn load(map: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     let program = [
         // r2 = context.rx_queue_index
         instruction(0x61, 0x12, 16, 0),
-        // r1 = the map; the value is its descriptor
+        // r1 = map (a two-slot load whose immediate is the map's file descriptor)
         instruction(0x18, 0x11, 0, word(map)),
         instruction(0, 0, 0, 0),
         // r3 = XDP_PASS: the action for frames of a queue that is not in the map
@@ -83,7 +84,7 @@ pub(super) fn load(map: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     attributes[1] = 6;
     attributes[2..4].copy_from_slice(&pointer(program.as_ptr()));
     attributes[4..6].copy_from_slice(&pointer(license.as_ptr()));
-    // The pointers are to six instructions and a C string, which live until the call returns.
+    // The kernel can safely read both pointers: the six instructions and the licence string outlive the call.
     owned(bpf(PROG_LOAD, &mut attributes)?)
 }
 

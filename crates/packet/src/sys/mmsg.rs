@@ -16,8 +16,8 @@ use super::sockopt::{SOL_UDP, UDP_GRO, UDP_SEGMENT};
 #[repr(C, align(8))]
 struct Control<const BYTES: usize>([u8; BYTES]);
 
-/// Size of the control message (cmsg) buffer for one received message. It is large because the segment length comes after timestamps and
-/// any other ancillary data that the application has enabled.
+/// Size of the control message (cmsg) buffer for one received message. The kernel writes the GRO segment length after timestamps and any
+/// other ancillary data enabled on the socket, so a small buffer could lose it.
 const CONTROL_BYTES: usize = 1024;
 /// Size of the header of a control message: length, level, type.
 const CMSG_HEADER: usize = size_of::<libc::cmsghdr>();
@@ -77,7 +77,7 @@ impl SendMany {
                 self.slices.push(libc::iovec { iov_base: base, iov_len: packet.len() });
             }
         }
-        // Take the pointers only now, because the vectors no longer reallocate.
+        // Take pointers into the vectors only after all pushes, because a push may reallocate a vector.
         let mut slices = self.slices.as_mut_slice();
         let parts = self.names.iter_mut().zip(&mut self.controls);
         for (message, (name, control)) in messages.zip(parts) {
@@ -223,7 +223,7 @@ fn controls(mut control: &[u8]) -> (Option<usize>, Option<u32>) {
         let Some(data) = control.get(CMSG_HEADER..len) else { break };
         match (level, kind) {
             (SOL_UDP, UDP_GRO) => {
-                // An int since Linux 5.0; the value fits into its lower half.
+                // The GRO segment length is a C `int` (since Linux 5.0), although its value fits into 16 bits.
                 let value = data.first_chunk().map(|value| i32::from_ne_bytes(*value));
                 segment = value.and_then(|value| usize::try_from(value).ok());
             }

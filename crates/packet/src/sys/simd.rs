@@ -16,8 +16,8 @@ fn sum_avx2(blocks: &[[u8; 64]]) -> u64 {
     sum_portable(blocks)
 }
 
-/// Sums the 32-bit words of `blocks`. It sums them as 64-bit pairs, sums the upper halves separately, and recovers the lower halves by
-/// subtraction. That takes fewer vector instructions than widening each word.
+/// Sums the 32-bit words of `blocks`. It adds up whole 64-bit words and, separately, their upper halves. The sum of the lower halves then
+/// follows by subtraction. This takes fewer vector instructions than widening each 32-bit word.
 #[inline(always)]
 #[expect(
     clippy::inline_always,

@@ -10,7 +10,7 @@ use super::check;
 pub(crate) fn attach(file: &File, name: &str) -> io::Result<String> {
     // SAFETY: the structure holds integers and a union of them, for which zeros are values.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    // The last byte stays zero: names are C strings.
+    // The name must leave room for the terminating NUL, because the kernel reads it as a C string.
     if name.len() >= request.ifr_name.len() || name.contains('\0') {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,

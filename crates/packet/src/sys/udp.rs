@@ -19,7 +19,7 @@ pub(crate) const HAS_BATCHES: bool = cfg!(target_os = "linux");
 #[cfg(target_os = "linux")]
 pub(crate) fn join_received(socket: &UdpSocket, join: bool) -> bool {
     let fd = socket.as_fd();
-    // This is only for statistics. If it fails, the count stays 0.
+    // Ignore a failure to enable drop reports, because they only feed the statistics. The drop count then stays 0.
     let _counted = set_int(fd, libc::SOL_SOCKET, libc::SO_RXQ_OVFL, 1);
     set_int(fd, SOL_UDP, UDP_GRO, join.into()).is_ok() && join
 }

@@ -20,7 +20,8 @@ pub(crate) fn wait_for(
 pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
     let fd = socket.as_fd();
     let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
-    // Try to exceed the system's limit, then to reach it. Neither has to succeed.
+    // Try `SO_RCVBUFFORCE` first, which lets a privileged process exceed the system's limit. Fall back to `SO_RCVBUF`, which is capped at
+    // that limit.
     #[cfg(target_os = "linux")]
     if set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, bytes).is_ok() {
         return;

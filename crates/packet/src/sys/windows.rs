@@ -36,7 +36,8 @@ pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
 
 /// Receives one datagram. It is truncated if it is longer than the buffer.
 ///
-/// Winsock reports such a datagram as `WSAEMSGSIZE`, for which the standard library returns neither the bytes nor the sender.
+/// This uses `socket2`, because Winsock reports a truncated datagram as the error `WSAEMSGSIZE`, for which the standard library returns
+/// neither the bytes nor the sender.
 pub(crate) fn receive_from(
     socket: &UdpSocket,
     buffer: &mut [u8],
@@ -46,7 +47,8 @@ pub(crate) fn receive_from(
     let room = unsafe { &mut *(ptr::from_mut(buffer) as *mut [MaybeUninit<u8>]) };
     let (len, flags, from) =
         SockRef::from(socket).recv_from_vectored(&mut [MaybeUninitSlice::new(room)])?;
-    // Winsock does not promise a count together with an error.
+    // Use the buffer's length for a truncated datagram. Winsock reports truncation as an error, and then does not guarantee a valid byte
+    // count.
     let len = if flags.is_truncated() { capacity } else { len };
     Ok((len, from.as_socket()))
 }

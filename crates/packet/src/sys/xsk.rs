@@ -108,7 +108,7 @@ impl Ring {
         Ok(slot.cast())
     }
 
-    /// Produces an entry, if there is room.
+    /// Appends `entry` to the ring for the kernel to consume. Returns `false` if the ring is full.
     fn push<T: Copy>(&self, entry: T) -> io::Result<bool> {
         if self.room()? == 0 {
             return Ok(false);
@@ -164,7 +164,7 @@ pub(crate) const MAX_FRAME: usize = 2048;
 /// A socket bound to one queue of an interface. Half of its frames are for sending, half for receiving.
 #[derive(Debug)]
 pub(crate) struct Xsk {
-    // Dropped in this order: the program is detached before the socket closes.
+    // Fields drop in declaration order. `_link` comes first, so that the XDP program is detached before the socket closes.
     _link: OwnedFd,
     _map: OwnedFd,
     fill: Ring,
@@ -241,7 +241,7 @@ impl Xsk {
         let len = 2 * entries as usize * FRAME_BYTES;
         let mut memory =
             MappedBuffer::new(len, HugePages::Transparent).map_err(io::Error::other)?;
-        // The kernel pins its pages now; they are to lie near the thread that uses them.
+        // Registration pins the pages. Fault them in first, so that they are allocated on the NUMA node of the thread that uses them.
         memory.prefault();
         let start = NonNull::from(&mut memory[..]).cast::<u8>();
         let frames = Frames { _memory: memory, start, len };
@@ -297,7 +297,7 @@ impl Xsk {
             self.free.push(address);
         }
         match kicked {
-            // The kernel needs another call to send the remaining packets.
+            // These errors are not failures. They only mean that the kernel needs another call to send the remaining packets.
             Err(error)
                 if matches!(
                     error.raw_os_error(),

@@ -63,7 +63,7 @@ impl VlanTag {
 #[derive(Debug, Clone, Copy)]
 pub struct Ethernet<'a> {
     header: &'a [u8; 14],
-    /// Each tag's control information and the type that follows it.
+    /// The raw VLAN tags, four bytes each: the tag control information (TCI), then the `EtherType` of whatever follows the tag.
     tags: &'a [u8],
     ether_type: EtherType,
     payload: &'a [u8],
@@ -91,7 +91,7 @@ impl<'a> Ethernet<'a> {
         let (header, payload) = bytes
             .split_first_chunk::<14>()
             .ok_or_else(|| E::of(|| truncated(LAYER, Self::HEADER_BYTES, bytes.len())))?;
-        // Check for the most common types first, without converting the byte order.
+        // Fast path: check for IPv4, the most common type, without converting the byte order.
         if field(header, 12) == EtherType::IPV4.0.to_be_bytes() {
             return Ok(Self { header, tags: &[], ether_type: EtherType::IPV4, payload });
         }

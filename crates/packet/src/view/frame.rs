@@ -115,7 +115,7 @@ impl<'a> Frame<'a> {
     fn parse_ipv6<E: Fault>(bytes: &'a [u8]) -> Result<(Network<'a>, Transport<'a>), E> {
         let ip = Ipv6::check(bytes)?;
         let transport = match ip.check_upper()? {
-            // An atomic fragment (RFC 6946) is a whole packet.
+            // The guard excludes atomic fragments (RFC 6946), which hold a whole packet and are parsed normally.
             (Some(fragment), _, bytes) if fragment.more || fragment.offset > 0 => {
                 Transport::Fragment(bytes)
             }

@@ -127,12 +127,14 @@ impl<'a> Ipv6<'a> {
         let mut fragment: Option<Ipv6Fragment> = None;
         for header in headers.by_ref() {
             if let ExtensionHeader::Fragment(found) = header.map_err(|error| E::of(|| error))? {
-                // An atomic fragment header behind it must not make a fragment look like a whole packet.
+                // Keep the first fragment header that has `more` set. A later atomic fragment header could otherwise make this fragment
+                // look like a whole packet.
                 if fragment.is_none_or(|fragment| !fragment.more) {
                     fragment = Some(found);
                 }
                 if found.offset > 0 {
-                    // The remaining bytes are from the middle of the packet.
+                    // Stop parsing headers, because a fragment with a non-zero offset continues with data from the middle of the original
+                    // packet.
                     break;
                 }
             }
@@ -159,7 +161,7 @@ pub struct Ipv6Fragment {
 pub enum ExtensionHeader<'a> {
     /// Options for every router on the path, not decoded.
     HopByHop(&'a [u8]),
-    /// The route: its type, the number of remaining segments, and data.
+    /// A routing header: `(routing type, segments left, type-specific data)`.
     Routing(u8, u8, &'a [u8]),
     /// A fragment header.
     Fragment(Ipv6Fragment),
@@ -212,7 +214,7 @@ impl<'a> ExtensionHeaders<'a> {
         let have = self.rest.len();
         let first = self.rest.first_chunk::<8>().ok_or_else(|| truncated(LAYER, 8, have))?;
         let kind = self.next;
-        // Fragment headers have a fixed length, and this field is reserved in them.
+        // The second byte gives the header's length, except in a fragment header, which always has 8 bytes.
         let len = if kind == FRAGMENT { 8 } else { 8 + usize::from(first[1]) * 8 };
         let (header, rest) =
             self.rest.split_at_checked(len).ok_or_else(|| truncated(LAYER, len, have))?;

@@ -89,8 +89,8 @@ impl Fault for PacketError {
     }
 }
 
-/// An error without details. Because it has no size, valid packets pay nothing for it, and an inlined parser keeps only the
-/// fields that its caller uses.
+/// A zero-sized parse error for the fast path. It adds no cost to parsing valid packets, and lets the compiler skip the packet fields that
+/// the caller does not use.
 struct SilentFault;
 
 impl Fault for SilentFault {
@@ -121,7 +121,7 @@ fn require_valid_checksum(layer: &'static str, found: u16, sum: u16) -> Result<(
     if sum == 0 {
         return Ok(());
     }
-    // The correct value of the field is the sum without it.
+    // For the error message, compute the correct checksum by taking the checksum field's value out of `sum`.
     let expected = crate::checksum::update(sum, found, 0);
     Err(PacketError::Checksum { layer, found, expected })
 }

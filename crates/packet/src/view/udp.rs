@@ -32,7 +32,8 @@ impl<'a> Udp<'a> {
             .split_first_chunk::<8>()
             .ok_or_else(|| E::of(|| truncated(LAYER, 8, bytes.len())))?;
         let len = usize::from(be16(header, 4));
-        // A length below that of the header wraps around to more than any payload, so one check finds both errors.
+        // If `len` is less than the header length, the subtraction wraps to a huge value. So one bounds check rejects lengths that are too
+        // short or too long.
         let payload = behind.get(..len.wrapping_sub(Self::HEADER_BYTES));
         let payload = payload.ok_or_else(|| E::of(|| Self::length_error(len, bytes.len())))?;
         Ok(Self { header, payload })

@@ -1,8 +1,8 @@
-//! Messages over any asynchronous byte stream. Only this folder waits for I/O.
+//! Reads and writes messages over any asynchronous byte stream. No other module of this crate waits for I/O.
 //!
-//! Every step (a header, a part of a payload, a write) has a timeout. A message that is read has another one, which depends
-//! on its length. [`MessageReader::next`] is cancel safe. The free functions are not: after a cancelled call, part of a
-//! message is lost, and the stream cannot be used any more.
+//! Every step (a header, a part of a payload, a write) has a timeout. Reading a message also has an overall timeout, which depends on the
+//! message's length. [`MessageReader::next`] is cancel safe. The free functions are not: after a cancelled call, part of a message is lost,
+//! and the stream cannot be used any more.
 mod read;
 mod reader;
 mod write;
@@ -48,14 +48,15 @@ impl Default for IoConfig {
 }
 
 impl IoConfig {
-    /// Timeout for a whole message of `len` bytes.
+    /// Returns the overall timeout for a message of `len` bytes: the timeout of one read, plus the transfer time at `MIN_RATE`.
     pub fn patience(&self, len: usize) -> Duration {
         let seconds = len as f64 / f64::from(MIN_RATE);
         self.timeout.saturating_add(Duration::from_secs_f64(seconds))
     }
 }
 
-/// Runs `act` with an optional timeout. The clock is read only if `act` has to wait.
+/// Runs the I/O operation `act` with the optional timeout `wait`. `step` names the operation in errors. The clock is read only if `act` is
+/// not immediately ready.
 async fn with_timeout<T>(
     wait: Option<Duration>,
     step: &'static str,
@@ -64,8 +65,8 @@ async fn with_timeout<T>(
     with_tracked_timeout(wait, step, act, &mut None).await
 }
 
-/// Runs the I/O operation `act` with the optional timeout `wait`. If a timeout is given and `act` is not immediately ready, stores the
-/// start time of the wait in `waiting`.
+/// Runs the I/O operation `act` with the optional timeout `wait`. If the timer has to be started, its start time is stored in `waiting`, so
+/// that the caller can tell how long it waited.
 async fn with_tracked_timeout<T>(
     wait: Option<Duration>,
     step: &'static str,

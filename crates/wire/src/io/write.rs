@@ -128,7 +128,7 @@ impl Head {
     }
 }
 
-/// Writes parts in as few calls as possible. The timeout starts anew with each call that makes progress.
+/// Writes all `slices` in as few calls as possible, then flushes the stream. `timeout` applies to each call separately.
 async fn write_all<'a, W: AsyncWrite + Unpin>(
     stream: &mut W,
     mut slices: impl AsMut<[IoSlice<'a>]>,

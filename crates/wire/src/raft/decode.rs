@@ -1,4 +1,4 @@
-//! Decodes Raft messages. Their entries are slices of the input, if the codec of raft-rs allows that.
+//! Decodes Raft messages. Entry data is sliced from the input without a copy, if the protobuf codec that raft-rs was built with allows it.
 //!
 //! This decoder is stricter than that of the protobuf library, which is never used on bytes from the network. It refuses
 //! groups and unknown enum values, skips other unknown fields, limits counts, and allocates nothing for a length that is
@@ -80,7 +80,7 @@ impl<D: IntoWireBytes> PayloadSource<'_, D> {
         if inside.is_empty() {
             return Ok(F::default());
         }
-        // No underflow, because a nested value is shorter than the whole.
+        // Compute the field's offset in the input. The subtraction cannot underflow, because the field lies within the input.
         let from = self.len - inside.bytes_to_input_end();
         Ok(F::take(self.data, &mut self.shared, from..from + inside.len()))
     }
@@ -124,15 +124,16 @@ impl ProtoDecode for Message {
                 0x3a => {
                     let inside = reader.nested()?;
                     if entries.is_empty() {
-                        // Estimate the number of entries from the length of the first one. Limit the estimate, because a
-                        // short first entry proves nothing.
+                        // Estimate the number of entries from the length of the first entry. Cap the estimate, so that an unusually short
+                        // first entry cannot cause a large allocation.
                         let more = reader.len() / (inside.len() + 2);
                         entries.reserve_exact((1 + more).min(MAX_PREALLOCATED_ENTRIES));
                     }
                     if entries.len() == MAX_ENTRIES {
                         return Err(ProtoError::TooManyEntries);
                     }
-                    // No honest peer sends entries so small that their list takes many times the memory of the message.
+                    // Refuse empty entries, and more than one entry in any message but `MsgAppend`. No honest peer sends these, and a list
+                    // of tiny entries would take many times the memory of the encoded message.
                     if entries.len() == 1 && message.get_msg_type() != MessageType::MsgAppend {
                         return Err(ProtoError::Entries);
                     }

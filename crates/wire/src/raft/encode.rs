@@ -51,7 +51,7 @@ pub fn serialize_raft_message_into(
     Ok(())
 }
 
-/// Encodes `message` into a sink, with the data of entries by reference.
+/// Encodes `message` into `sink`. Entry data is passed to the sink by reference, so that it need not be copied.
 ///
 /// ```
 /// use raft::prelude::{Entry, Message};
@@ -87,7 +87,7 @@ pub fn encode_raft_message(
     stream: u32,
 ) -> Result<Option<ChunkWriter>, WireError> {
     let bound = LengthBound::for_message(message).len();
-    // Compute the exact length only if it matters.
+    // Compute the exact length only if the cheaper upper bound exceeds the size limit or the chunking threshold.
     if bound > max_len.min(out.threshold()) {
         let len = message.wire_len();
         if len > max_len {
@@ -119,8 +119,7 @@ fn check_encoded_len(len: usize) -> Result<usize, WireError> {
     Ok(len)
 }
 
-/// Counts copied payload bytes. Skips the counter for messages without a payload, such as
-/// heartbeats.
+/// Adds `len` payload bytes to the copy statistics. Does nothing for messages without a payload, such as heartbeats.
 fn count_gathered(len: usize) {
     if len > 0 {
         count_copied(len, Reason::Gather);
@@ -283,7 +282,7 @@ impl ProtoEncode for ConfState {
     }
 
     fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
-        // One field for each id, like the library. Both forms can be read.
+        // Write the ids unpacked, one field each, as the protobuf library does. The decoder accepts both packed and unpacked lists.
         self.voters.iter().for_each(|id| out.tagged_varint(0x08, *id));
         self.learners.iter().for_each(|id| out.tagged_varint(0x10, *id));
         self.voters_outgoing.iter().for_each(|id| out.tagged_varint(0x18, *id));

@@ -17,8 +17,8 @@ pub enum Lane {
     Bulk,
 }
 
-/// Returns the connection that carries this message type, or `None` if the type is never sent to a peer. That applies to local messages,
-/// and to proposals and leadership transfers, which use RPC in order to get a response.
+/// Returns the connection (lane) that carries this message type, or `None` if the type is never sent to a peer. Local messages are never
+/// sent. Proposals and leadership transfers are sent as RPCs instead, because they need a response.
 pub fn lane_of(msg_type: MessageType) -> Option<Lane> {
     match msg_type {
         MessageType::MsgAppend | MessageType::MsgAppendResponse => Some(Lane::Append),
@@ -42,8 +42,8 @@ pub fn lane_of(msg_type: MessageType) -> Option<Lane> {
     }
 }
 
-/// The state of this node when a message is validated. Any call of `step`, `tick` or `ready` makes it outdated, so step the
-/// message right after its validation.
+/// A snapshot of this node's Raft state, against which an incoming message is validated. Any call of `step`, `tick` or `ready` makes the
+/// snapshot outdated, so pass the message to `step` right after validating it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facts {
     /// This member's Raft id.
@@ -64,7 +64,7 @@ pub struct Facts {
     pub commit: u64,
     /// The term of the entry at `commit`.
     pub commit_term: u64,
-    /// Whether the whole log is on disk.
+    /// Whether the whole Raft log is persisted, with no entry or snapshot still waiting to be written to disk.
     pub settled: bool,
     /// Whether this member may be elected.
     pub promotable: bool,
@@ -107,8 +107,8 @@ pub enum Severity {
     /// No honest peer of this version sends such a message. Drop it, count it, and close the
     /// connection.
     Hostile,
-    /// The leader relies on entries that this member acknowledged but does not have, so its log was lost or rolled back.
-    /// Stop the member, remove it, and let it join as a new one.
+    /// This member has lost log entries that it acknowledged to the leader, so its log was deleted or rolled back. Stop the member, remove
+    /// it from the cluster, and let it join as a new member.
     Amnesia,
 }
 

@@ -1,7 +1,7 @@
-//! The byte strings in the structures of raft-rs, whose type depends on the codec that it is built with.
+//! Abstracts over the byte fields of raft-rs messages, which are `Bytes` or `Vec<u8>` depending on the protobuf codec.
 //!
-//! A program can enable only one of `protobuf-codec` and `prost-codec`, and this crate cannot ask which. So the compiler chooses
-//! by the type of the field.
+//! raft-rs is built with either `protobuf-codec` or `prost-codec`, and this crate cannot detect which. It therefore implements one trait
+//! for both field types, and the compiler picks the implementation.
 use std::ops::{Deref, Range};
 
 use bytes::Bytes;
@@ -15,8 +15,8 @@ pub(super) trait ByteField: Default + Deref<Target = [u8]> {
     /// Passes the bytes to a sink, by reference if the type can be shared.
     fn put<S: Sink + ?Sized>(&self, sink: &mut S);
 
-    /// Creates the field from the bytes of `input` in `range`. `shared` caches a reference-counted copy of borrowed input, so that all
-    /// fields can share one copy.
+    /// Creates the field from the bytes of `input` in `range`. If `input` is borrowed, `shared` can cache one reference-counted copy of it,
+    /// from which all fields of the message are sliced.
     fn take(input: &impl IntoWireBytes, shared: &mut Option<Bytes>, range: Range<usize>) -> Self;
 }
 

@@ -14,8 +14,8 @@ pub trait IntoWireBytes: sealed::Sealed {
     /// The whole input.
     #[doc(hidden)]
     fn whole(&self) -> &[u8];
-    /// Returns `range` of the input as [`Bytes`]. Borrowed input is copied into `shared` on the first call. Panics if `range` is out of
-    /// bounds.
+    /// Returns `range` of the input as [`Bytes`]. Borrowed input is copied into `shared` on the first call, and later calls slice that
+    /// copy. Panics if `range` is out of bounds.
     #[doc(hidden)]
     fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes;
 }

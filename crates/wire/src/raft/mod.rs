@@ -34,7 +34,7 @@ use crate::error::WireError;
 
 /// Maximum number of entries in a message.
 pub const MAX_ENTRIES: usize = 64 << 10;
-/// Maximum number of members in each list of a configuration.
+/// Maximum number of ids in each member list (such as voters or learners) of a Raft configuration.
 pub const MAX_MEMBERS: usize = 64;
 /// Maximum number of membership changes in one configuration change.
 pub const MAX_CHANGES: usize = 16;

@@ -53,7 +53,7 @@ impl ProtoError {
 /// Encoded length of `number` as a varint.
 #[inline]
 pub(super) fn varint_len(number: u64) -> usize {
-    // The number of significant bits (at least 1), divided by 7 and rounded up, without a division.
+    // Compute `ceil(bits / 7)` for the number of significant bits (at least 1). Multiplying by 9/64 avoids the division by 7.
     let bits = 64 - (number | 1).leading_zeros() as usize;
     (bits * 9 + 64) / 64
 }
@@ -176,7 +176,8 @@ fn put_varint(room: &mut [u8; MAX_TAGGED_VARINT_BYTES], at: usize, mut number: u
         return len;
     };
     let len = varint_len(number);
-    // Spread 8 x 7 bits in three steps of halving lanes, then set the continuation bits.
+    // Give each group of 7 bits its own byte: split the 56 bits into groups of 28, then 14, then 7. Then set the continuation bit in every
+    // byte of the varint but the last.
     number = (number & 0x0fff_ffff) | ((number & 0x00ff_ffff_f000_0000) << 4);
     number = (number & 0x0000_3fff_0000_3fff) | ((number & 0x0fff_c000_0fff_c000) << 2);
     number = (number & 0x007f_007f_007f_007f) | ((number & 0x3f80_3f80_3f80_3f80) << 1);
@@ -232,7 +233,8 @@ impl<'a> ProtoReader<'a> {
             let ends = !word & CONTINUATION_BITS;
             if ends != 0 {
                 let len = ends.trailing_zeros() as usize / 8 + 1;
-                // Mask the bytes behind the varint, then join 8 x 7 bits in three steps of doubling lanes.
+                // Clear the continuation bits and the bytes after the varint. Then join the groups of 7 bits into groups of 14, then 28,
+                // then 56.
                 let word = word & (u64::MAX >> (64 - 8 * len)) & !CONTINUATION_BITS;
                 let word = (word & 0x007f_007f_007f_007f) | ((word & 0x7f00_7f00_7f00_7f00) >> 1);
                 let word = (word & 0x0000_3fff_0000_3fff) | ((word & 0x3fff_0000_3fff_0000) >> 2);
@@ -251,7 +253,7 @@ impl<'a> ProtoReader<'a> {
         for (index, byte) in self.rest.iter().take(MAX_VARINT_BYTES).enumerate() {
             number |= u64::from(byte & 0x7f) << (7 * index);
             if *byte < 0x80 {
-                // The tenth byte holds one bit.
+                // Nine bytes hold 63 bits, so a tenth byte above 1 would overflow a `u64`.
                 if index == MAX_VARINT_BYTES - 1 && *byte > 1 {
                     return Err(ProtoError::Varint);
                 }
@@ -282,7 +284,8 @@ impl<'a> ProtoReader<'a> {
         match self.varint()? {
             0 => Ok(false),
             1 => Ok(true),
-            // No encoder writes it, and decoders disagree: some take a value of more than 32 bits for unset.
+            // Reject booleans other than 0 and 1. No encoder writes them, and decoders disagree about them: some read a value of more than
+            // 32 bits as false.
             _ => Err(ProtoError::Flag),
         }
     }
@@ -296,8 +299,8 @@ impl<'a> ProtoReader<'a> {
         Ok(ProtoReader { rest: inside, after: self.after + rest.len() })
     }
 
-    /// Skips an unknown protobuf field. Fails if the field number is at most `known`, because that is a known field with the wrong wire
-    /// type.
+    /// Skips an unknown protobuf field. `known` is the highest field number in the message's schema. A number up to `known` is an error,
+    /// because a known field gets here only if it has the wrong wire type.
     #[cold]
     pub(super) fn skip(&mut self, tag: u32, known: u32) -> Result<(), ProtoError> {
         match tag >> 3 {

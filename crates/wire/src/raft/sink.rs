@@ -3,7 +3,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::segments::Segments;
 
-/// A destination for an encoded Raft message. Bytes passed to [`Sink::head`] must be copied, while payloads may be kept by reference.
+/// A destination for an encoded Raft message. It must copy the tags, lengths and numbers passed to [`Sink::head`], but may hold payloads by
+/// reference.
 pub trait Sink {
     /// Appends encoded tags, lengths and numbers.
     fn head(&mut self, bytes: &[u8]);

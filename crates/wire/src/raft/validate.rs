@@ -1,8 +1,8 @@
 //! Validation of Raft messages before `step`. raft 0.7 trusts its peers, and panics over some messages.
 //!
-//! A valid message causes no panic in any role: not in `step`, not in `ready`, and not while committed entries are applied.
-//! A refused message is one that no honest peer sends, or one that crossed with others and can be lost without harm. Each
-//! rule says which panic or lie it prevents.
+//! A valid message causes no panic in any role: not in `step`, not in `ready`, and not while committed entries are applied. A message is
+//! refused if no honest peer would send it, or if it is outdated and can be dropped without harm. Each rule says which panic or false claim
+//! it prevents.
 use raft::prelude::{ConfState, EntryType, Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID};
 
@@ -22,7 +22,7 @@ const MAX_PENDING_READS: usize = 4096;
 
 /// Checks that `message` is safe to pass to `RawNode::step` on a node whose state is `facts`.
 pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
-    // With prost, the field is a number, and raft-rs panics over an unknown one.
+    // Check the message type first. With prost, `msg_type` is a plain integer, and raft-rs panics on an unknown value.
     let number = message.msg_type as u64;
     let Ok(msg_type) = message_type(number) else {
         let judge = Judge { message, msg_type: MessageType::default(), facts };
@@ -46,7 +46,7 @@ pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
         MessageType::MsgTimeoutNow => judge.check_timeout_now(),
         MessageType::MsgReadIndex => judge.check_read_request(),
         MessageType::MsgReadIndexResp => judge.check_read_response(),
-        // Refused with the envelope.
+        // `check_envelope` has already refused all other types.
         _ => judge.refuse_hostile("a message of this type is not sent", 0, 0),
     }
 }
@@ -110,7 +110,7 @@ impl Judge<'_> {
             )?;
         }
         if self.msg_type == MessageType::MsgReadIndex {
-            // The library forwards this message without a term, and panics if it has one.
+            // raft-rs forwards `MsgReadIndex` without a term, and panics if the message has a term.
             self.require_equal("a request to read has no term", m.term, 0)?;
         } else if m.term == 0 {
             return self.refuse_hostile("a message has a term", 0, 1);
@@ -121,8 +121,8 @@ impl Judge<'_> {
         self.require_at_most("no entry is of a later term than its message", m.commit_term, m.term)
     }
 
-    /// Rejects fields that do not belong to this message type. Also rejects `priority` and `request_snapshot`, which this crate never uses:
-    /// the first can panic a node that has no term, and the second a node that has no snapshot.
+    /// Rejects fields that do not belong to this message type. Also rejects two fields that this crate never uses: `priority` can panic a
+    /// node that has no term, and `request_snapshot` can panic a node that has no snapshot.
     fn check_unexpected_fields(&self) -> Verdict {
         let m = self.message;
         self.require_equal("priorities are not used", m.priority.cast_unsigned(), 0)?;
@@ -177,7 +177,7 @@ impl Judge<'_> {
         self.check_log_position()?;
         let mut term = m.log_term.max(1);
         for (index, entry) in (m.index + 1..).zip(&m.entries) {
-            // A gap makes the library panic.
+            // raft-rs panics if the entry indices have a gap.
             self.require_equal("entries follow one another", entry.index, index)?;
             if entry.term < term {
                 return self.refuse_hostile("terms of entries do not decrease", entry.term, term);
@@ -198,8 +198,8 @@ impl Judge<'_> {
     fn check_heartbeat(&self) -> Verdict {
         let Self { message, facts, .. } = *self;
         self.check_sent_by_leader()?;
-        // A heartbeat of an old leader is answered without reading it. In any other one, the commit index covers only
-        // entries that this member has acknowledged. The library panics if they are missing.
+        // A heartbeat's commit index covers only entries that this member has acknowledged, and raft-rs panics if they are missing from the
+        // log. Heartbeats from an older term are exempt, because raft-rs ignores their commit index.
         if message.term >= facts.term && message.commit > facts.last_index {
             let rule = "acknowledged entries are in the log";
             return self.refuse(Severity::Amnesia, rule, message.commit, facts.last_index);
@@ -266,7 +266,7 @@ impl Judge<'_> {
         self.check_log_position()?;
         let behind = (m.log_term, m.index) < (facts.last_term, facts.last_index);
         if self.msg_type == MessageType::MsgRequestPreVote && facts.term == 0 && behind {
-            // The library would answer with its own term, and panic because it has none.
+            // raft-rs would reject this pre-vote with a response that carries this node's term, and would panic because that term is still 0.
             return self.refuse_stale(
                 "without a term nothing is refused",
                 m.index,
@@ -276,9 +276,9 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Rejects a vote response if this node has no leader, and either has unpersisted log entries or may not be elected. raft-rs panics if
-    /// a node wins an election with unpersisted entries. Legitimate votes are unaffected, because a candidate persists its log before
-    /// requesting votes.
+    /// Rejects a vote response if this node knows no leader and is not ready to lead, because it has unpersisted log entries or may not be
+    /// elected. raft-rs panics if a node wins an election with unpersisted entries. Legitimate votes are unaffected, because a candidate
+    /// persists its log before requesting votes.
     fn check_vote_response(&self) -> Verdict {
         let facts = self.facts;
         if facts.leader == INVALID_ID && !(facts.settled && facts.promotable) {
@@ -327,7 +327,7 @@ impl Judge<'_> {
                 1,
             );
         };
-        // A read without a context is never confirmed.
+        // The entry's data is the context that identifies the read. A read with an empty context would never be confirmed.
         if entry.data.is_empty() {
             return self.refuse_hostile("a read has one context", 0, 1);
         }
