@@ -110,7 +110,7 @@ pub(crate) fn open_on(
     let formatted = found.is_none();
     let mut superblock = found.map_or_else(|| format(&*device, planned, &builder, &buffers), Ok)?;
     let recovered = restore(&*device, &mut superblock, &builder, &buffers, formatted)?;
-    // With the usual low priority, a busy machine would hold up every step of a simulation.
+    // Leave these threads at normal priority. With the usual low priority, a busy machine would delay every step of a simulation.
     let blocking = Arc::new(
         BlockingPool::with_start(2, || {}).map_err(map_io_error(&builder, "starting a thread"))?,
     );
@@ -154,7 +154,8 @@ fn map_io_error(
     move |source| CacheError::Io { what, path: builder.path.clone(), source }
 }
 
-/// Reads an existing cache's superblock, and repairs a damaged or stale copy. Returns `None` if the device must be formatted.
+/// Reads an existing cache's superblock, and repairs a damaged or stale copy. Returns `None` if the device must be formatted, as a newly
+/// created (`fresh`) file must.
 fn existing_superblock(
     device: &dyn Device,
     builder: &CacheBuilder,
@@ -174,7 +175,8 @@ fn existing_superblock(
     Ok(Some(found))
 }
 
-/// Recovers the index, and brings the superblock up to date.
+/// Recovers the index from the device. Rewrites the superblock if its format version is old or the journal was lost. `formatted` means that
+/// the device was just formatted, so missing metadata is not damage.
 fn restore(
     device: &dyn Device,
     superblock: &mut Superblock,
@@ -191,14 +193,14 @@ fn restore(
     }
     let upgraded = superblock.version < VERSION;
     if upgraded {
-        // Only now, because everything that the older version wrote has been read. From here on, the older version
+        // The format is upgraded only after recovery has read everything that the older version wrote. From here on, the older version
         // refuses the file.
         tracing::info!(path = %builder.path.display(), from = superblock.version, to = VERSION, "the cache file has a new format now; its objects stay");
     }
     if recovered.journal.lost && !formatted {
         superblock.epoch = superblock.epoch.wrapping_add(1);
-        // The extents of earlier epochs are still in the regions, so their segments' numbers must not be used again. A
-        // number has 40 bits.
+        // Start this epoch's segment sequence numbers in a new range, because data on disk still carries the numbers of earlier epochs. A
+        // sequence number has 40 bits.
         recovered.map.skip_seq_to((superblock.epoch % 256) << 31);
     }
     if upgraded || recovered.journal.lost && !formatted {
@@ -236,8 +238,8 @@ fn geometry_error(error: &FormatError) -> CacheError {
     }
 }
 
-/// Reads both copies of the superblock. Returns the newest valid copy, and `true` if the second copy needs repair. Returns `None` if the
-/// file must be formatted.
+/// Reads both copies of the superblock. Returns the newest valid copy, and `true` if the other copy needs repair. Returns `None` if the
+/// file must be formatted, as a newly created (`fresh`) file must.
 fn read_superblock(
     file: &dyn Device,
     builder: &CacheBuilder,
@@ -257,7 +259,8 @@ fn read_superblock(
         if file.len() >= offset + BLOCK_BYTES
             && let Err(error) = file.read_at(&mut block, offset)
         {
-            // The other copy may be readable. If it is not, the file must not be formatted as a blank one.
+            // Carry on, because the other copy may be readable. If both are unreadable, the file must count as a damaged cache, so that it
+            // is not formatted as a blank file.
             tracing::warn!(path = %builder.path.display(), %error, "a superblock cannot be read");
             blank = false;
             ours = true;
@@ -274,11 +277,10 @@ fn read_superblock(
         }
     }
     let differs = sound.len() < 2 || sound.first() != sound.last();
-    // After an interrupted upgrade or growth, the copy that was written first is the newer one.
+    // Sort the newer copy first. The copies differ in version or size if an upgrade or resize was interrupted between their writes.
     sound.sort_by_key(|found| std::cmp::Reverse((found.version, found.layout.size)));
     if builder.format {
-        // Formats only a file that cannot be used as it is. Otherwise an option that stays set would empty the cache at
-        // every start.
+        // The `format` option erases only an unusable file. Otherwise, leaving the option set would empty the cache at every start.
         let usable = sound.into_iter().next().filter(|found| {
             newer.is_none()
                 && builder.size.is_none_or(|size| size == found.layout.size)
@@ -291,10 +293,10 @@ fn read_superblock(
     }
     match (newer, ours) {
         (None, _) if !sound.is_empty() => Ok(Some((sound.swap_remove(0), differs))),
-        // Refused even if the other copy is undamaged, because a newer program has begun to upgrade the file.
+        // Refuse the file even if the other superblock copy is valid, because a newer program has begun to upgrade it.
         (Some(found), _) => Err(CacheError::NewerFormat { path: path(), found }),
         (None, true) => Err(CacheError::Damaged { path: path() }),
-        // A start was killed after it had preallocated the file and before it wrote anything, so the file has no data.
+        // An earlier process was killed after preallocating the file but before writing to it, so the file is safe to format.
         (None, false) if blank && is_all_zero(file).unwrap_or(false) => Ok(None),
         (None, false) => Err(CacheError::Foreign { path: path() }),
     }
@@ -371,7 +373,7 @@ fn format(
     }
     let mut secret = [0; 16];
     getrandom::fill(&mut secret).map_err(|error| failed(io::Error::other(error)))?;
-    // No journal block of an earlier cache in this file has this epoch.
+    // Use the current time as the epoch, so that journal blocks left by an earlier cache in this file do not match it.
     let epoch = builder.clock.now_ms().max(1);
     let superblock = Superblock {
         epoch,
@@ -401,7 +403,8 @@ pub(crate) fn write_superblock(
     Ok(())
 }
 
-/// Tests whether direct I/O and `sendfile` work safely on this file, and disables each that does not.
+/// Tests whether direct I/O and `sendfile` work safely on this file, by writing at the file offset `scratch`. Disables direct I/O if it
+/// fails. In `portable` mode, skips the test and reports nothing as safe.
 fn probe(
     file: &mut CacheFile,
     buffers: &LargeBufferPool,
@@ -550,7 +553,7 @@ fn assemble(
     let durable = DurableState { disk, catalog, committer, keys, checkpointing: Mutex::default() };
     let engine = Engine::new(writes, durable)?;
     if recovered.journal.gap {
-        // Both slots, because neither checkpoint may start before the gap.
+        // Overwrite both checkpoint slots, so that no later recovery can start from before the gap in the journal.
         for _ in 0..2 {
             checkpoint::write(&engine.durable)
                 .map_err(|source| engine.disk.io_error("writing a checkpoint", source))?;

@@ -18,7 +18,7 @@ const NICE_INCREMENT: i32 = 5;
 /// Requests a short time slice for the calling thread, so that the thread is scheduled soon after it wakes. Use this for request handlers,
 /// so that they preempt the disk threads.
 ///
-/// Linux 6.12 and later heed it; elsewhere it does nothing.
+/// This takes effect only on Linux 6.12 and later.
 ///
 /// # Errors
 /// Nothing has changed if the system refuses.

@@ -7,8 +7,8 @@ use crate::sys::residency::{lock, unlock};
 /// Maximum program size to lock in memory. A larger program is a debug build, or is not mainly a cache.
 const MAX_LOCKED_BYTES: usize = 64 << 20;
 
-/// Locks the code and constants of the calling program and its libraries in memory, and reads missing pages. Returns
-/// their size in bytes, which is 22 MiB for the node.
+/// Loads the code and constants of the program and its libraries, and locks them in memory. Returns the number of bytes locked, which is 22
+/// MiB for the Straightway server.
 ///
 /// Under memory pressure, the OS would otherwise evict code pages like any other file pages. A thread that faults on such a page waits in
 /// the disk queue with the reads of cold objects, which stalls all its connections.
@@ -25,7 +25,7 @@ pub fn lock_program() -> io::Result<usize> {
     }
     for (count, range) in ranges.iter().enumerate() {
         if let Err(error) = lock(range) {
-            // A partly locked program gains nothing, and uses up the limit of locked memory.
+            // Undo the earlier locks. A partly locked program gains nothing, and uses up the limit of locked memory.
             ranges.iter().take(count).for_each(unlock);
             return Err(error);
         }
@@ -48,7 +48,8 @@ fn parse_program_ranges(maps: &str) -> impl Iterator<Item = Range<usize>> + '_ {
         let mut fields = line.split_ascii_whitespace();
         let addresses = fields.next()?;
         let access = fields.next()?;
-        // Offset, device and inode come before the path. The cache file is mapped as shared.
+        // Skip the offset, device and inode to reach the path. Accepting only private mappings excludes the cache file, which is mapped as
+        // shared.
         let of_file = fields.nth(3).is_some_and(|path| path.starts_with('/'));
         if !of_file || !matches!(access, "r--p" | "r-xp") {
             return None;

@@ -1,7 +1,7 @@
 //! A bounded queue whose receiving threads sleep while it is empty.
 //!
-//! A receiver of crossbeam's channels yields its processor several times before it sleeps. That pays where the next item comes at
-//! once. Here a client mostly waits for the outcome before it sends the next one, so the yields cost more than the work.
+//! A crossbeam channel's receiver yields the CPU several times before it sleeps, which pays off if the next item arrives at once. Here a
+//! sender usually waits for one item's result before it sends the next, so the yields would cost more than the work.
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
@@ -155,7 +155,7 @@ impl<T> Receiver<T> {
             }
         }
         state.gathering = false;
-        // The receiver may leave some of the items for the next time.
+        // Leave `urgent` set while items are queued, because the receiver may leave an urgent item for its next batch.
         state.urgent &= !state.items.is_empty();
     }
 
@@ -188,7 +188,7 @@ impl<T> Drop for Sender<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         let items = std::mem::take(&mut self.0.close().items);
-        // Not under the lock: an item may send another one when it is dropped.
+        // Drop the items after releasing the lock, because an item's destructor may send to this queue.
         drop(items);
     }
 }

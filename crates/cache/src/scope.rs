@@ -1,4 +1,4 @@
-//! [`Purge`], the objects that a purge covers, as callers and observers name them.
+//! [`Purge`], the public type that selects which objects to purge.
 use crate::format::rule::RuleScope;
 
 /// The objects to purge.

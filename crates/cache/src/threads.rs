@@ -106,13 +106,14 @@ impl CacheThreads {
         self.scrub.stop();
         engine.catalog.rules.stop();
         engine.catalog.orphans.stop();
-        // Not otherwise, because the other disks of a set go on with the same budget.
+        // Stop the memory budget only if this disk runs its thread, because the other disks of a multi-disk cache share that budget and may
+        // still be running.
         if let Some(thread) = running.memory {
             engine.disk.frames().budget.stop();
             join(thread);
         }
         join(running.packer);
-        // Stopped before the reclaimer, because writing the remaining keys needs space.
+        // Stop the key index before the eviction thread, because writing the remaining keys may need eviction to free space.
         engine.durable.keys.stop();
         join(running.missing_keys);
         join(running.keys);
@@ -141,7 +142,7 @@ fn signal_stop(engine: &Engine) {
     engine.committer.journal.stop();
 }
 
-/// Spawns a named thread that runs `body` with a clone of `part`.
+/// Spawns a named thread that runs `body` on `part`, the cache component that the thread works with.
 fn spawn<Part: Send + Sync + 'static>(
     name: &str,
     part: &Arc<Part>,

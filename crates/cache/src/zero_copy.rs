@@ -1,9 +1,9 @@
 //! Chooses how bytes leave the cache: by `pread`, from the mapping, or by `sendfile`.
 //!
-//! Bodies below [`ZeroCopyConfig::mmap_threshold`] are read by `pread` into a pooled buffer, and larger ones are served
-//! from the mapping. In adaptive mode this is only the first choice. Each size class (a power of two) keeps a moving
-//! average of the cost of each way, sometimes tries the others, and uses the cheapest. Bodies at or above the threshold
-//! never use `pread`, because callers rely on them not being copied. From 256 KiB on, they use `sendfile` wherever it is allowed.
+//! Bodies below [`ZeroCopyConfig::mmap_threshold`] are read by `pread` into a pooled buffer, and larger ones are served from the mapping.
+//! In adaptive mode this is only the initial choice. Each size class (a power of two) tracks a moving average of each method's cost, uses
+//! the cheapest method, and occasionally tries the others. Bodies at or above the threshold never use `pread`, because callers rely on them
+//! not being copied. From 256 KiB on, they use `sendfile` wherever it is allowed.
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use crate::stats::ZeroCopyStats;
@@ -24,8 +24,9 @@ pub enum ReadPath {
     Pread,
     /// A slice of the mapping, written with `writev`: no copy in user space.
     Mapped,
-    /// `sendfile` from the file to the socket, so the bytes never enter user space. If [`CacheInfo::sendfile`] is false, [`try_sendfile`]
-    /// fails with [`Unsupported`], because reusing disk space could change bytes still queued on a socket.
+    /// `sendfile` from the file to the socket, so the bytes never enter user space. It is disabled on systems where reusing disk space
+    /// could change bytes still queued on a socket. There, [`CacheInfo::sendfile`] is false and [`try_sendfile`] fails with
+    /// [`Unsupported`].
     ///
     /// [`Unsupported`]: std::io::ErrorKind::Unsupported
     /// [`try_sendfile`]: crate::RawDiskCache::try_sendfile
@@ -287,7 +288,7 @@ impl SizeClass {
         let average = &self.cost_ns[path as usize];
         let old = average.load(Ordering::Relaxed);
         let sample = cost_ns.max(1);
-        // A scheduling gap is not a cost of the path: one sample may at most double the average.
+        // Cap the sample so that it can at most double the average. An outlier may be a scheduling delay, which is not a cost of the path.
         let new = if old == 0 {
             sample
         } else {

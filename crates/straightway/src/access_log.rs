@@ -46,7 +46,7 @@ pub(crate) struct RequestRecord {
     pub(crate) method: Method,
     /// The host that the client named, with its port.
     pub(crate) host: Option<String>,
-    /// The request target as the client sent it. It may contain secrets, so readers show it [`redacted`].
+    /// The request target as the client sent it. It may contain secrets, so pass it through [`redacted`] before showing it.
     pub(crate) target: String,
     pub(crate) user_agent: Option<String>,
     pub(crate) is_http2: bool,
@@ -95,7 +95,7 @@ impl RequestRecord {
         let field = |name| headers.get(name).map(HeaderValue::as_bytes);
         let mut target = uri.to_string();
         let mut named = uri.authority().map(Authority::as_str);
-        // Without the user and password that an authority may begin with.
+        // Strip any `user:password@` from the target and the host, so that credentials are not logged.
         if let Some((user, host)) = named.and_then(|named| named.rsplit_once('@')) {
             target = target.replacen(&format!("{user}@"), "", 1);
             named = Some(host);
@@ -136,7 +136,7 @@ impl AccessLogger {
             std::thread::Builder::new()
                 .name("access-log".to_owned())
                 .spawn(move || write_all(&lines, &left_out))?;
-            // Only the start and reloads call this, never at the same time.
+            // `set` cannot fail, because only startup and configuration reloads call this method, and never concurrently.
             let _ = self.sender.set(sender);
         }
         if format != AccessLog::Off {
@@ -166,7 +166,7 @@ fn write_all(lines: &Receiver<(AccessLog, RequestRecord)>, left_out: &AtomicU64)
     let mut out = BufWriter::new(io::stderr());
     while let Ok((format, record)) = lines.recv() {
         let mut written = write_line(&mut out, &record, format);
-        // Lines that were queued meanwhile leave in the same write.
+        // Drain the queue before flushing, so that waiting lines share one write.
         while let Ok((format, record)) = lines.try_recv() {
             written = written.and_then(|()| write_line(&mut out, &record, format));
         }
@@ -227,7 +227,7 @@ fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -
 
 /// A time in the common log format: `02/Jan/2026:03:04:05 +0000`.
 fn format_common_log_time(ms: u64) -> String {
-    // `Fri, 02 Jan 2026 03:04:05 GMT`.
+    // Rearrange the fields of an HTTP date such as `Fri, 02 Jan 2026 03:04:05 GMT`.
     let date = format_date(ms);
     let part = |range| date.get(range).unwrap_or_default();
     format!("{}/{}/{}:{} +0000", part(5..7), part(8..11), part(12..16), part(17..25))

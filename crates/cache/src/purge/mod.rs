@@ -6,8 +6,8 @@
 //! ([`sweep`]). The rule is dropped once no purged object can come back: no upload from before the purge is under way, a
 //! walk over all objects has proved that none is left, and a checkpoint without them is on the medium.
 //!
-//! Each description records the generation in which it was last checked. So a hit compares two numbers, and checks the
-//! rules only after a purge.
+//! Each object's cached metadata records the generation in which it was last checked. A hit compares that with the current generation, and
+//! checks the rules only if there has been a purge since.
 pub(crate) mod overdue;
 pub(crate) mod remove;
 mod scopes;
@@ -80,7 +80,7 @@ pub(crate) async fn start(purging: &Arc<PurgeContext>, what: Purge) -> Result<()
 
 fn scope_of(what: Purge) -> Result<RuleScope, CacheError> {
     Ok(match what {
-        // A purge of a key has no rule, because its object is removed.
+        // Callers never pass `Purge::Key`, because they remove a single key's object directly, without a rule.
         Purge::Key(key) | Purge::Prefix(key) => RuleScope::Prefix(validate_scope_text(&key)?),
         Purge::Tag(tag) => RuleScope::Tag(validate_scope_text(&tag)?),
         Purge::All => RuleScope::Prefix("".into()),
@@ -92,7 +92,8 @@ fn validate_scope_text(text: &str) -> Result<Box<str>, CacheError> {
     Ok(text.into())
 }
 
-/// Persists and applies a purge rule for `scope`. Waits while the rule table is full.
+/// Persists and applies a rule that purges all objects in `scope`. Waits while the rule table is full, up to a timeout. The background
+/// sweep later counts the removed objects in `tally`.
 async fn commit(
     purging: &Arc<PurgeContext>,
     scope: RuleScope,

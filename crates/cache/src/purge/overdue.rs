@@ -48,7 +48,7 @@ pub(crate) async fn retry_all(purging: &PurgeContext) -> Result<(), CacheError> 
     let rules = &purging.catalog.rules;
     let mut left = rules.count_overdue();
     while left > 0 {
-        // A change without an effect: any batch takes the overdue purges.
+        // Commit a no-op change, because every commit also retries the overdue purges.
         purging.committer.commit(IndexChange::DropParts(Vec::new()), None).await?;
         let before = std::mem::replace(&mut left, rules.count_overdue());
         if left >= before {

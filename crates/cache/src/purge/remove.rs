@@ -7,7 +7,8 @@ use crate::meta::check_key;
 use crate::state::overdue::PurgeTarget;
 use crate::write::object::Expect;
 
-/// Removes an object if a precondition holds, for [`crate::RawDiskCache::remove_if`].
+/// Removes the object for `key` if the precondition `expect` holds. Returns whether an unexpired object was removed. Implements
+/// [`crate::RawDiskCache::remove_if`].
 pub(crate) async fn remove_if(
     purging: &PurgeContext,
     key: &str,
@@ -21,7 +22,8 @@ pub(crate) async fn remove_if(
     let found = purging.reads.peek(key).await;
     let live = !matches!(found, Ok(None));
     let found = match found {
-        // A kept object that cannot be read now.
+        // An I/O error means that the object is kept (exempt from eviction) but currently unreadable. An unconditional removal can proceed
+        // without reading it.
         Err(CacheError::Io { .. }) if unconditional.is_some() => None,
         found => found?,
     };
@@ -50,7 +52,7 @@ pub(super) async fn purge_key(purging: &PurgeContext, key: String) -> Result<boo
     let hash = purging.catalog.hash(&key);
     let attempt = PurgeAttempt::purge(purging, PurgeTarget::Key { hash, only_at: None });
     let live = match purging.reads.is_listed(&key).await {
-        // A kept object that cannot be read now.
+        // An I/O error means that the object is kept (exempt from eviction) but currently unreadable, so count it as existing.
         Err(CacheError::Io { .. }) => true,
         is_listed => is_listed?,
     };

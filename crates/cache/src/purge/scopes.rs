@@ -27,7 +27,8 @@ impl<'a> ScopeIndex<'a> {
         scopes
     }
 
-    /// Whether any rule purges an object: the object's `generation` (purge counter) predates the rule, and its key or a tag matches.
+    /// Whether an object is purged: its key or one of its tags matches a rule that is newer than the object. `generation` is the value that
+    /// the purge counter had when the object's write began.
     pub(super) fn covers(&self, generation: u64, key: &str, tags: &[&str]) -> bool {
         let prefixes = self.prefix_lens.range(..=key.len()).filter_map(|len| key.get(..*len));
         let by_prefix = prefixes.filter_map(|prefix| self.prefixes.get(prefix));

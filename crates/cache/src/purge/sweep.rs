@@ -1,7 +1,7 @@
-//! The sweep: removes the objects that purge rules cover, and ends the rules.
+//! The background sweep, which removes the objects that match purge rules and then retires the rules.
 //!
-//! The sorted keys find the objects of a new rule quickly, for its count and their space. They may lack names, so they
-//! never end a rule. Only a walk over the headers of all objects does, and one walk serves all rules.
+//! The sorted key index finds a new rule's objects quickly, so that they can be counted and their space freed. That index may be
+//! incomplete, so a rule is retired only after a scan of all object headers. One scan serves all rules.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -53,7 +53,7 @@ fn remove_by_key_index(purging: &Arc<PurgeContext>) -> bool {
         };
         let mut entries: Vec<_> =
             hashes.into_iter().filter_map(|hash| Some((hash, index.find(hash)?))).collect();
-        // In the order of the file, so that neighbouring headers are read together.
+        // Sort by position in the file, so that neighbouring headers are read together.
         entries.sort_unstable_by_key(|(_, location)| location.unit());
         entries.dedup();
         let mut removal = RemovalBatch::new(purging);
@@ -76,7 +76,7 @@ fn remove_by_walk(purging: &Arc<PurgeContext>) {
     let scopes = ScopeIndex::from_rules(present.iter().map(|live| &live.rule));
     let mut removal = RemovalBatch::new(purging);
     let walked = walk(&purging.reads, |header| {
-        // A purge that arrives during a long walk waits for its count.
+        // Handle any purge that arrived during this long scan right away, because its caller is waiting for the object count.
         if generation != rules.generation() {
             generation = rules.generation();
             remove_by_key_index(purging);
@@ -139,7 +139,7 @@ impl<'a> RemovalBatch<'a> {
     /// Commits the queued removals, in order with all other index changes. An object that has moved in the meantime is looked up again.
     fn commit(&mut self) {
         let PurgeContext { catalog, committer, .. } = &**self.purging;
-        // Each removed large object leaves parts to be removed.
+        // Wait for the cleanup of orphaned body parts to catch up, because each large object removed here adds to its backlog.
         catalog.orphans.wait_while_backlogged();
         while !self.found.is_empty() {
             let hand_in = |covered: Covered| {
@@ -147,7 +147,7 @@ impl<'a> RemovalBatch<'a> {
                 let change =
                     IndexChange::Remove { hash: covered.hash, current, why: RemovalCause::Swept };
                 let (reply, answer) = tokio::sync::oneshot::channel();
-                // If the committer has stopped, the answer is an error too.
+                // The error can be ignored here: if the committer has stopped, `answer` also yields an error.
                 drop(committer.submit(change, None, reply));
                 (covered, answer)
             };

@@ -1,4 +1,4 @@
-//! Reads a long body from the disk in runs of windows, ahead of its reader.
+//! Read-ahead for long bodies. The disk is read in runs of several windows (body ranges of about 1 MiB).
 //!
 //! One job reads and verifies a run, so threads switch once for several windows. Two runs are under way at a time, so the disk works
 //! while the processor verifies.
@@ -15,8 +15,8 @@ impl Object {
     /// Starts prefetching the beginning of `rest`, the body range that the caller has yet to send. Does not wait. Returns the offset at
     /// which the prefetch ends; pass that as `until` to the next call, and 0 to the first.
     ///
-    /// Ranges that were already verified are skipped unless `is_cold`, because checking whether they are still in memory costs a system
-    /// call.
+    /// Already verified ranges are assumed to be still in memory and are skipped, because checking costs a system call. Set `is_cold` to
+    /// prefetch them too.
     #[doc(hidden)]
     pub fn read_ahead(&self, rest: &Range<u64>, until: u64, is_cold: bool) -> u64 {
         let mut until = if (rest.start..=rest.end).contains(&until) { until } else { rest.start };

@@ -5,7 +5,7 @@
 const MAX_BAD_SECTORS: u32 = 16;
 const COUNT_WINDOW_MS: u64 = 3_600_000;
 
-/// Counts the bad sectors found on one disk in the current period. A period starts at its first bad sector.
+/// Counts the bad sectors found on one disk in the current one-hour period. A period starts at its first bad sector.
 #[derive(Debug, Default)]
 pub(super) struct BadSectors {
     count: u32,

@@ -1,4 +1,4 @@
-//! The body of an object, whether it lies in one extent or in parts.
+//! Reads and verifies an object's body, whether it is stored contiguously or in several parts.
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -214,7 +214,7 @@ impl Object {
             && let Err(error) = &read
             && self.reads().should_drop_object(error, Some(&self.meta().key))
         {
-            // If a part is damaged, the whole object is.
+            // Remove the whole object, because one of its parts is damaged.
             self.remove_and_stop_readers(Removal::Corrupt);
         }
         read

@@ -1,5 +1,5 @@
-//! Decides whether a failed read drops its object. A kept object may have no other source, so it outlasts a disk that
-//! fails for a while.
+//! Decides whether a failed read removes its object. A kept (eviction-exempt) object may have no other source, so it survives a temporary
+//! disk failure.
 use std::io::{self, IoSliceMut};
 use std::time::Instant;
 
@@ -11,7 +11,8 @@ use crate::read::side::ReadSide;
 const READING_BAD_SECTOR: &str = "reading a bad sector";
 
 impl ReadSide {
-    /// Calls `read`, and retries once on failure, unless a test read shows that the whole disk is failing. Blocks.
+    /// Calls `read`. If it fails, tests the disk by reading the superblock, and retries once if the disk works. `what` names the operation
+    /// in the error. Blocks.
     ///
     /// # Errors
     /// Returns [`CacheError::Io`]. If the cache has kept objects, a permanent loss is marked as [`READING_BAD_SECTOR`], and any other
@@ -40,8 +41,8 @@ impl ReadSide {
         Err(CacheError::Io { what, path: self.disk.path.clone(), source })
     }
 
-    /// Whether a read error should remove the object from the cache. Corruption and bad sectors always do. Other I/O errors do only if no
-    /// keep (eviction exemption) covers `key`. If `key` is `None`, any keep is assumed to cover it.
+    /// Whether a read error should remove the object from the cache. Corruption and bad sectors always do. Other I/O errors spare a kept
+    /// (eviction-exempt) object. If `key` is unknown, the object is spared if the cache keeps anything at all.
     pub(super) fn should_drop_object(&self, error: &CacheError, key: Option<&str>) -> bool {
         match (error, key) {
             (CacheError::Corrupt { .. } | CacheError::Io { what: READING_BAD_SECTOR, .. }, _) => {

@@ -1,4 +1,4 @@
-//! From a key to a pinned object.
+//! Looks up a key and pins its object, so that the object's disk space is not reused while it is read.
 //!
 //! A reader looks up the key in the index and pins the segment. Only then does it trust the location: the description
 //! must belong to the pinned segment, and its full key must match. So an index slot that was read while it changed is a
@@ -20,7 +20,8 @@ impl Object {
         let PinnedExtent { reads, description, location, leader, since, hold, .. } = &*self.0;
         reads.catalog.index.touch(description.hash, *location);
         let last_hits = &reads.catalog.segments.last_hits;
-        // A record without bytes says nothing about its neighbours, and is also read to store other objects.
+        // Record the hit only on segments that hold body bytes. A hit on bare metadata says nothing about the segment's other objects, and
+        // such metadata is also read when other objects are stored.
         match hold {
             Some(hold) => {
                 hold.places
@@ -33,8 +34,8 @@ impl Object {
         }
     }
 
-    /// Converts a corruption or I/O error into a miss (`Ok(None)`) if the body is within the `verify_ahead` size limit. Opening such an
-    /// object verifies it and reports damage as a miss, so reads behave consistently.
+    /// Converts a corruption or I/O error in `read` into a miss (`Ok(None)`) if the body is within the `verify_ahead` size limit. This
+    /// matches `open`, which verifies bodies of that size and reports a damaged one as a miss.
     pub(crate) fn damage_to_miss<T>(
         &self,
         read: Result<T, CacheError>,
@@ -69,8 +70,8 @@ impl ReadSide {
             if object.part_pins().is_some() || object.divided().is_none() {
                 break (object, location);
             }
-            // If the object was replaced while its description was read, its parts are gone and the new object has
-            // others. Try again.
+            // The body's parts could not be pinned. Retry only if the index has changed, because the object may have been replaced while
+            // its metadata was read.
             if self.catalog.index.find(hash).is_none_or(|now| now.is_same_extent(location)) {
                 // A part is missing because of a crash, or an eviction that is under way.
                 object.remove_and_stop_readers(Removal::Evicted);
@@ -205,7 +206,7 @@ impl ReadSide {
     ) -> Result<Option<Object>, CacheError> {
         let is_sound = match &found {
             Some(object) if object.len() <= self.verify_ahead => {
-                // The damage was counted and logged where it was found. For the reader it is a miss.
+                // Report a damaged object as a miss. Verification has already counted and logged the damage.
                 object.damage_to_miss(object.verify().await)?.is_some()
             }
             _ => true,

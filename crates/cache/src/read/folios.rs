@@ -1,8 +1,8 @@
 //! Decides when bodies are read into large folios of the page cache, and not into pages of 4 KiB.
 //!
-//! The system reads, maps, checks and sends a folio of 2 MiB at little more than the cost of one page. But it also keeps and drops it
-//! as a whole, and a socket
-//! that holds one page of it pins all. So small pages remain for scattered small objects, for space that is still being written, and while memory is short.
+//! The kernel reads, maps, checks and sends a 2 MiB folio at little more than the cost of one page. But it also caches and evicts a folio
+//! as a whole, and a socket that holds one page pins the entire folio. So 4 KiB pages are still used for scattered small objects, for space
+//! that is still being written, and while memory is short.
 use std::sync::atomic::Ordering;
 
 use super::side::ReadSide;
@@ -31,7 +31,8 @@ impl ReadSide {
     pub(super) fn read_folios(&self, range: FileRange) -> bool {
         let Some(file) = self.disk.mapped_file() else { return false };
         let frames = self.disk.frames();
-        // Slow clients that have pinned all frames come here next, before the system has dropped any page.
+        // Check the RAM cache's memory budget too. Once slow clients have pinned all its frames, their reads fall back to this path before
+        // the OS has signalled pressure by evicting a page.
         if self.is_memory_short()
             || frames.budget.exceeds_ceiling(frames.resident_bytes() + FOLIO_BYTES)
         {
@@ -44,7 +45,8 @@ impl ReadSide {
             let start = at / FOLIO_BYTES * FOLIO_BYTES;
             let folio = start..start + FOLIO_BYTES;
             let wanted = FileRange { offset: at, len: end.min(folio.end) - at };
-            // A later write would drop the folio under its readers, which also looks like short memory.
+            // Read only folios that will not be written again. A write would evict the folio while it is in use, and the eviction would be
+            // mistaken for memory pressure.
             has_all &= file.is_resident(wanted)
                 || self.catalog.segments.is_immutable(&folio) && file.read_folio(start, wanted);
             at = folio.end;
@@ -67,10 +69,12 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// A cache with regions of two folios, in which objects of these lengths lie side by side. Their keys count from 0.
+    /// Creates a cache with 4 MiB regions (two folios), and stores adjacent objects of the given `lengths` under the keys "0", "1" and so
+    /// on. Returns `None` if the system cannot run the test.
     async fn cache_with(lengths: &[usize]) -> Option<(TempDir, RawDiskCache)> {
         let dir = tempfile::tempdir().expect("a folder");
-        // Only a file of 1 GiB has such regions. The cache takes a blank one as it is, so a sparse one saves the disk space.
+        // Regions of two folios need a 1 GiB file. Create it sparse to save disk space, since the cache does not preallocate an existing
+        // blank file.
         let path = dir.path().join("cache");
         std::fs::File::create(&path).and_then(|file| file.set_len(1 << 30)).expect("a sparse file");
         let builder = RawDiskCache::builder(path).size(1 << 30);
@@ -84,7 +88,7 @@ mod tests {
             println!("SKIP this system reads no whole folios");
             return None;
         }
-        // The blob takes a region, which would otherwise lie between those of the objects.
+        // Wait until the cache has stored its key index metadata, whose region would otherwise lie between the test objects.
         wait_until("the list of key runs is written", || cache.engine().catalog.index.len() > 0);
         for (key, len) in (0..).zip(lengths) {
             cache.store(&key.to_string(), random_bytes(key, *len).into()).await.expect("stored");
@@ -92,7 +96,7 @@ mod tests {
         Some((dir, cache))
     }
 
-    /// Reads the first byte of an object. Also returns the folio in which it lies.
+    /// Opens the object for `key` and reads its first byte. Returns the object and the file range of the folio that contains that byte.
     async fn begin(cache: &RawDiskCache, key: usize) -> (Object, FileRange) {
         let object = cache.open(&key.to_string()).await.expect("opened").expect("a hit");
         object.prepare(0..1).await.expect("sound");

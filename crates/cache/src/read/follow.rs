@@ -84,7 +84,7 @@ impl Following {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn copy(&self, at: u64, max_len: usize) -> Result<Option<Bytes>, CacheError> {
-        // Before the wait too, because the bytes are in their frame before they are on the device.
+        // Try the RAM cache before waiting for the disk write, because the bytes reach RAM first.
         if let Some(bytes) = self.read_from_frame(at, max_len) {
             return Ok(Some(bytes));
         }
@@ -120,7 +120,7 @@ impl Following {
         let mut leaders = Vec::new();
         self.progress.change_parts(|part| {
             let Some((location, seq, pin)) = self.pin(*part) else { return };
-            // The index forgets where a moved part lies once its object is removed.
+            // Save the part's current location. The part may have moved, and the index can no longer find it once the object is removed.
             part.location = location;
             part.seq = seq;
             if leaders.last() != Some(&pin.leader) {
@@ -147,7 +147,7 @@ impl Following {
     fn pin(&self, part: WrittenPart) -> Option<(Location, u64, PinGuard<'_>)> {
         if let Some((leader, seq)) = self.reads.catalog.try_pin(part.location) {
             let pin = PinGuard::new(&self.reads, leader);
-            // Another segment may have taken the place, with the same low bits in its number.
+            // Compare the full sequence number, because the space may have been reused by a segment whose number has the same low bits.
             if seq == part.seq {
                 return Some((part.location, seq, pin));
             }

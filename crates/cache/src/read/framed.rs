@@ -28,7 +28,8 @@ impl BodyWindow {
         saturate_usize(self.range.end - self.range.start)
     }
 
-    /// Slices `bytes`, this window's content, to the body range `range`. The slice is truncated at the end of the window.
+    /// Returns the portion of `bytes` (this window's content) that `range` selects. `range` is relative to the whole body, and is truncated
+    /// at the end of the window.
     fn slice_to_range(&self, bytes: &FrameBytes, range: &Range<u64>) -> Option<FrameBytes> {
         let end = range.end.min(self.range.end);
         bytes.slice(
@@ -126,8 +127,8 @@ impl Object {
         Ok(copy.map_or_else(Bytes::new, |copy| self.freeze_and_count(copy)))
     }
 
-    /// Starts loading the beginning of the body range `rest` into the RAM cache, skipping the bytes before offset `until`. Returns the
-    /// offset at which the prefetch ends.
+    /// Starts prefetching the first few windows (2 MiB each) of the body range `rest` into the RAM cache. Resumes at offset `until`, where
+    /// the previous prefetch ended, and returns the new end offset.
     pub(super) fn read_windows_ahead(
         &self,
         divided: DividedBody,
@@ -188,7 +189,8 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<Option<FrameBytes>, CacheError> {
         let whole = match self.cached_window(window) {
-            // A reader that cannot hold its frame might have the window read again for each short copy.
+            // Use the page cache for a mid-window read if no frame can be lent. The reader would get only short copies, and each copy might
+            // load the whole window again.
             None if range.start > window.range.start && !self.frames().may_lend() => None,
             None => Box::pin(self.load_window(window.clone())).await?,
             whole => whole,

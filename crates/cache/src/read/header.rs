@@ -33,7 +33,8 @@ impl ReadSide {
         offset: u64,
         len: usize,
     ) -> Result<Option<PooledBuffer>, CacheError> {
-        // Even a read that does not wait finds memory for the missing pages, which takes long while memory is short.
+        // Skip the attempt under memory pressure. Even a non-blocking read allocates memory for missing pages, and that allocation would be
+        // slow.
         if self.pressure.is_active(|| self.uptime_ms(Instant::now())) {
             return Ok(None);
         }
@@ -41,14 +42,15 @@ impl ReadSide {
         buffer.set_len(len)?;
         match self.disk.device.read_now(&mut buffer, offset) {
             Ok(Some(had)) if had == len => return Ok(Some(buffer)),
-            // The call has started a read of the missing pages, but has not waited for it.
+            // Reset the stall detector, because `read_now` started a disk read of the missing pages but did not block on it.
             Ok(Some(_)) => stall::reset_baseline(),
             Ok(None) | Err(_) => {}
         }
         Ok(None)
     }
 
-    /// Reads and parses an extent's header from disk. Returns `None` if there is no valid header for `version` at its offset.
+    /// Reads, parses and caches the object header at the file position that `version` identifies. Returns `None` if no valid header for
+    /// that version is there.
     pub(crate) async fn load_header(
         self: &Arc<Self>,
         version: Version,

@@ -1,4 +1,4 @@
-//! Pins on all parts of a body.
+//! Pins all parts of a large body, so that their disk space is not reused while the body is read.
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -34,7 +34,7 @@ impl ReadSide {
         let places = if let Some(known) = known.filter(|known| self.pin_all(&known.segments)) {
             known
         } else {
-            // Not under the lock, because other readers would wait for it.
+            // Look up the parts without holding the `places` lock, so that other readers are not blocked.
             let found = Arc::new(self.find_parts(divided, description.meta.len)?);
             *description.places.lock() = Some(found.clone());
             found
@@ -49,7 +49,7 @@ impl ReadSide {
         let parts = (0..divided.part_count(len)).map(|part| {
             let (location, pinned) =
                 self.catalog.find_and_pin(self.catalog.part_hash(divided.body, part))?;
-            // Neighbouring parts mostly share a segment.
+            // Hold only one pin per segment. Search from the end, because neighbouring parts usually share a segment.
             if segments.iter().rev().any(|known| *known == pinned) {
                 self.catalog.pins().unpin(pinned.0);
             } else {
@@ -75,7 +75,8 @@ impl ReadSide {
     fn pin_all(&self, segments: &[(u32, u64)]) -> bool {
         for (count, (leader, seq)) in segments.iter().enumerate() {
             let pinned = self.catalog.pins().try_pin(*leader, Location::seq_low(*seq));
-            // The parts of a draining segment are being copied. The index has their new locations.
+            // Also fail if the segment is draining. Its parts are being copied elsewhere, so the caller should look up their new locations
+            // in the index.
             if pinned != Some((*leader, *seq)) || self.catalog.pins().is_draining(*leader) {
                 if let Some((leader, _)) = pinned {
                     self.catalog.pins().unpin(leader);

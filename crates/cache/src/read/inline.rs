@@ -1,4 +1,4 @@
-//! Reading a body that lies in one extent: that of a small object, or a part of a large one.
+//! Reads bytes that are stored contiguously: a small object's body, or one part of a large body.
 use std::ops::Range;
 use std::time::Instant;
 
@@ -25,9 +25,9 @@ impl Object {
 
     /// Chooses the [`ReadPath`] for sending `len` bytes of the body. `_local` is ignored.
     ///
-    /// Uses the rules of [`ZeroCopyManager::choose`](crate::ZeroCopyManager::choose), but ignores measured costs under memory pressure.
-    /// They could favour `writev`, which blocks on the disk if the OS evicts a page during the copy. `sendfile` only takes page references,
-    /// so its risk is much lower.
+    /// Uses the rules of [`ZeroCopyManager::choose`](crate::ZeroCopyManager::choose), but ignores the measured cost of each path under
+    /// memory pressure. The measurements could favour `writev`, which blocks on the disk if the OS evicts a page during the copy.
+    /// `sendfile` only takes page references, so it is much less likely to block.
     pub fn way_to_send(&self, len: u64, _local: bool) -> ReadPath {
         let zero_copy = &self.0.reads.zero_copy;
         let mut config = zero_copy.config();
@@ -81,7 +81,8 @@ impl Object {
         let whole = range.end - range.start == self.len();
         let mut buffer = self.buffer_for(&range)?;
         let len = buffer.len();
-        // Even a read that does not wait finds memory for the missing pages, which takes long while memory is short.
+        // Under memory pressure, check that the pages are resident first. Even a non-blocking read allocates memory for missing pages, and
+        // that allocation would be slow.
         let is_dropped = self.len() <= WINDOW_BYTES
             && self.is_memory_short()
             && (self.0.reads.disk.mapped_file())
@@ -94,12 +95,12 @@ impl Object {
             });
             buffer = job.await.ok_or(CacheError::Closed)??;
         } else {
-            // Measured only here, because a wait for the disk is not a cost of copying.
+            // Record the copy time only for reads from memory, because waiting for the disk is not a cost of copying.
             let spent = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
             self.0.reads.zero_copy.observe_copy(self.len(), spent);
         }
         let is_hot = || is_always_copied && self.description().copied.add() >= HOT_READS_PER_TICK;
-        // This read may have been the first to find dropped pages.
+        // Check `is_better_copied` again, because this read may have just detected memory pressure.
         if whole && (self.is_better_copied() || is_hot()) {
             let mut body = vec![0; len];
             copy_counted(&mut body, &buffer, reason);
@@ -129,7 +130,7 @@ impl Object {
         buffer: &mut [u8],
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
-        // Where the file is not mapped, only such a read notices missing pages and counts them.
+        // If the file is not mapped, try a non-blocking read first, because only that detects and counts page cache misses.
         if self.0.reads.disk.mapped_file().is_none()
             && self.0.copy(buffer, range, WaitPolicy::Never)?
         {
@@ -151,7 +152,8 @@ impl Object {
     /// Fills `buffer` with verified bytes, and may wait for the disk. Reads whole windows (1 MiB body ranges), because the next read is
     /// likely to be sequential.
     fn fill_from_disk(&self, buffer: &mut [u8], range: &Range<u64>) -> Result<(), CacheError> {
-        // Without the page map no window ever counts as warm, and the copy is compared with the checksums anyway.
+        // Skip reloading an already verified range if the mapping cannot detect page evictions. The range would never count as ready, and
+        // `copy` verifies the checksums anyway.
         if self.0.reads.tracks_pages()
             || self.0.reads.disk.mapped_file().is_none()
             || !self.0.was_verified(range)

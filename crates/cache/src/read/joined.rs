@@ -1,7 +1,7 @@
 //! Maps the parts of a large body contiguously, so that the body can be returned as one slice.
 //!
-//! Mapping the parts side by side costs a system call and an entry in the process's table of mappings each (Linux allows 65,530 by
-//! default). So the newest joined mappings are kept for the next reader, and their number is bounded.
+//! Each part of such a *joined* mapping costs a system call and one of the process's memory mappings (Linux allows 65,530 by default). So
+//! the newest joined mappings are cached for later readers, and their total is limited.
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};

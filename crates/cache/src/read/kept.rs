@@ -1,10 +1,11 @@
 //! Copies of small objects in memory that the system cannot drop.
 //!
-//! When more of the cache file is in use than fits into memory, the system drops pages of hot objects too. Their next reader
-//! would wait for the disk, behind all reads of cold objects. So while memory is short, small objects are copied when they are
-//! read, and later readers get the copy.
+//! When more of the cache file is in use than fits in memory, the OS evicts pages of hot objects too. The next read of such an object would
+//! queue behind all disk reads of cold objects. So under memory pressure, small objects are copied when they are read, and later readers
+//! get the copy.
 //!
-//! TLS and HTTP/2 need a copy anyway. For them, that of a hot object is kept at any time, which saves a read and a checksum for each hit.
+//! TLS and HTTP/2 need a copy anyway. For them, hot objects are cached even without memory pressure, which saves a read and a checksum on
+//! each hit.
 use std::sync::OnceLock;
 
 use bytes::Bytes;

@@ -27,7 +27,8 @@ impl ReadSide {
         let location = self.catalog.index.find(description.hash)?;
         let (leader, seq) = self.catalog.try_pin(location)?;
         let guard = PinGuard::new(self, leader);
-        // The index has only the low bits of the segment's number. The pin returns all of it.
+        // Check that this is still the same version of the object. Use the segment sequence number from the pin, because the index stores
+        // only its low bits.
         if location.unit() != description.version.unit || seq != description.version.seq {
             return None;
         }

@@ -1,7 +1,8 @@
 //! Caches each thread's last check that a range is in memory, so that the following send need not repeat it.
 //!
-//! A server checks the pages of a body before it writes the head, and the send would check them again a few microseconds later. Each
-//! check is a system call. The system can drop a page between any check and its send, and this adds no more to that time than one call.
+//! A server checks a body's pages before it writes the response headers, and the send would check them again a few microseconds later. Each
+//! check is a system call. The OS can always evict a page between a check and the send, and reusing the check lengthens that gap by at most
+//! one call.
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
@@ -52,7 +53,8 @@ mod tests {
     use super::*;
     use crate::{RawDiskCache, ReadPath};
 
-    /// Opens a cache that tracks its verified pages. `None`: the system cannot, so the test is skipped.
+    /// Opens a cache that detects when the OS evicts verified pages. Returns `None` if the OS does not support that, so that the test is
+    /// skipped.
     async fn tracking_cache(folder: &TempDir) -> Option<RawDiskCache> {
         let builder = RawDiskCache::builder(folder.path().join("cache")).size(32 << 20);
         let cache = builder.open().await.unwrap();
@@ -70,7 +72,7 @@ mod tests {
         cache.store("object", vec![1_u8; 20_000].into()).await.unwrap();
         let object = cache.open("object").await.unwrap().unwrap();
         let body = object.slice(0..object.len()).unwrap();
-        // A write of the packer may drop the last page again.
+        // Retry, because a background write of small objects to the same block may evict the body's last page again.
         while !object.is_ready(0..object.len()) {
             object.prepare(0..object.len()).await.unwrap();
         }
@@ -87,7 +89,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let Some(cache) = tracking_cache(&folder).await else { return };
         let reads = &cache.engine().reads;
-        // No object lies there, so a second check would refuse it.
+        // No object is stored in this range, so `may_send` succeeds only if it reuses the cached check.
         let range = FileRange { offset: 24 << 20, len: 4096 };
         let may_send_after = |check: PassedCheck| {
             LAST.set(Some(check));
@@ -95,7 +97,7 @@ mod tests {
         };
         reads.note_sendable(range);
         let noted = LAST.get().unwrap();
-        // A check that ends in the future stays recent on a busy machine.
+        // Date the check in the future, so that it cannot expire during the test on a busy machine.
         let recent = PassedCheck { ended: noted.ended + Duration::from_hours(1), ..noted };
         assert!(may_send_after(recent));
         assert!(!reads.may_send(range), "the check has served twice");

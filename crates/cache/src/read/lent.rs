@@ -1,7 +1,7 @@
-//! Finds the object that a slice of the mapping belongs to.
+//! Finds the object that owns a slice of the memory-mapped cache file.
 //!
-//! A socket gets only addresses, and may hold a slice for long. If its pages are dropped meanwhile, only its object can verify them
-//! again.
+//! A socket knows a slice only by its address, and may hold the slice for a long time. If the OS evicts the pages meanwhile, the owning
+//! object is needed to verify them again.
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -16,7 +16,7 @@ impl ReadSide {
         if let Some(object) = likely.filter(|object| object.contains_file_range(range)) {
             return Some(object.clone());
         }
-        // Not searched under the lock, for which network threads wait.
+        // Search a copy of the list, so that network threads do not wait for the lock during the search.
         let objects = self.lent.lock().clone();
         let open =
             objects.iter().filter_map(|object| object.upgrade()?.downcast::<PinnedExtent>().ok());
@@ -33,7 +33,7 @@ impl Object {
             return;
         }
         let mut objects = self.0.reads.lent.lock();
-        // So the list is at most a few times as long as the most objects that were open at once.
+        // Prune dropped objects before the list grows. This limits its length to a small multiple of the peak number of open objects.
         if objects.len() == objects.capacity() {
             objects.retain(|object| object.strong_count() > 0);
             let open = objects.len();

@@ -84,7 +84,7 @@ impl Object {
             && self.0.since.elapsed() > PIN_GRACE_PERIOD
             && !self.is_in_kept_segments()
         {
-            // Stays so, because the reader may need a while to get to this object.
+            // Make the revocation permanent, because the reader may not check this object again for a while.
             self.0.revoked.store(true, Ordering::Relaxed);
         }
         self.0.revoked.load(Ordering::Relaxed)
@@ -178,7 +178,7 @@ impl Object {
         let reads = self.reads();
         let description = self.description().clone();
         let hold = reads.pin_parts(&description);
-        // Pinned once more, because the first pin is released with `self`.
+        // Take a second pin for the new handle, because dropping `self` releases the first.
         if hold.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.leader) {
             return self;
         }

@@ -223,7 +223,8 @@ impl Object {
         Ok(())
     }
 
-    /// Verifies all parts of the body, for [`Object::verify_blocking`].
+    /// Verifies the checksums of all body parts, for [`Object::verify_blocking`]. Calls `go_on` with the byte count after each step, and
+    /// stops early if it returns `false`.
     pub(crate) fn verify_parts_blocking(
         &self,
         divided: DividedBody,
@@ -254,7 +255,7 @@ impl Object {
     }
 
     pub(super) fn part_number_containing(&self, range: FileRange) -> Option<u64> {
-        // By the exact length of each part, because that in its location is rounded up.
+        // Compute each part's exact length, because the length stored in its `Location` is rounded up.
         let mut parts = self.pieces(self.divided()?, &(0..self.len()));
         let part = parts.find(|(part, whole)| {
             self.file_range_of_piece(*part, whole).is_some_and(|place| {

@@ -1,4 +1,4 @@
-//! [`ReadSide`], what readers share.
+//! [`ReadSide`], the state shared by all readers of a cache.
 use std::any::Any;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};

@@ -1,11 +1,11 @@
 //! Reads and verifies bodies through the page cache. Reads that bypass the page cache are in `window.rs`.
 //!
-//! That an extent passed its checksums once says nothing about the next read from the disk. So bytes leave only in two ways:
+//! Data that passed its checksums once may still be corrupt the next time it is read from disk. So bytes are handed out in only two ways:
 //!
 //! - A copy is compared with the checksums after it was made ([`PinnedExtent::copy`]).
 //! - Pages are sent, or copied without that comparison, only while they are the very pages that passed ([`crate::device::verified`]).
 //!
-//! Other readers of the file need no care, because the pages that they bring into memory do not count as verified.
+//! Other code may read the file without precautions, because the pages that it loads do not count as verified.
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -21,8 +21,8 @@ use crate::observe::Removal;
 use crate::state::description::{Description, WINDOW_BYTES};
 use crate::zero_copy::FileRange;
 
-/// Maximum size of one read-ahead call. It is small because the kernel allocates the pages during the call, and most server kernels do not
-/// let a network thread preempt that.
+/// Maximum size of one read-ahead system call. The kernel allocates pages during the call, and on most servers it cannot be preempted while
+/// doing so. A larger call would therefore delay the network threads.
 const READ_AHEAD_BYTES: usize = 64 * 1024;
 /// Up to this body length, recomputing the checksum is cheaper than asking the OS whether the verified pages are still in memory.
 const SHORT_BODY_BYTES: u64 = 16 * 1024;
@@ -44,7 +44,7 @@ impl PinnedExtent {
     /// Translates the file range `part` to a body range. Returns `None` if `part` is not within this extent's body.
     pub(super) fn to_body_range(&self, part: FileRange) -> Option<Range<u64>> {
         if self.description.annex.divided.is_some() {
-            // The body lies in other extents.
+            // This extent holds only metadata, because the body is stored in separate parts.
             return None;
         }
         let start = part.offset.checked_sub(self.description.body)?;
@@ -100,7 +100,8 @@ impl PinnedExtent {
         if !self.read(buffer, range.start, wait)? {
             return Ok(false);
         }
-        // Asked after the copy, so that a page that was dropped before it is noticed.
+        // Skip the checksums if the pages are still the verified ones. Test that after the copy, so that any page eviction before the copy
+        // is noticed.
         let file = self.reads.disk.mapped_file();
         if self.description.meta.len > SHORT_BODY_BYTES
             && file.is_some_and(|file| file.is_verified(self.to_file_range(range)))
@@ -111,7 +112,8 @@ impl PinnedExtent {
         self.check_copy(buffer, range, wait)
     }
 
-    /// Verifies `copy` against the per-chunk checksums. A chunk that `copy` covers only partly is read in full.
+    /// Verifies `copy`, which holds the body range `range`, against the per-chunk checksums. A partly covered chunk is read in full.
+    /// Returns `false` if that needs a disk read that `wait` forbids, and an error on a mismatch.
     fn check_copy(
         &self,
         copy: &[u8],
@@ -150,16 +152,16 @@ impl PinnedExtent {
             self.read_from_disk(buffer, offset)?;
             return Ok(true);
         }
-        // After an error, the read that may wait finds out what it means.
+        // Treat an error as "not in memory". The caller then does a blocking read, which diagnoses the error.
         let had = device.read_now(buffer, offset).unwrap_or(None);
         if had.is_some_and(|had| had < buffer.len()) {
             if self.reads.disk.mapped_file().is_some() {
-                // `warm` counts the read, but may find the pages back in memory.
+                // Report the page eviction now. `load_and_verify` will count the cold read, but the pages may be back in memory by then.
                 self.note_page_dropped();
             } else {
                 self.reads.zero_copy.count_cold();
             }
-            // The call has started a read of the missing pages, but has not waited for it.
+            // Reset the stall detector, because `read_now` started a disk read of the missing pages but did not block on it.
             stall::reset_baseline();
         }
         Ok(had == Some(buffer.len()))
@@ -189,7 +191,7 @@ impl PinnedExtent {
                 continue;
             }
             let _checking = self.description.checking.lock();
-            // Another reader may have verified it meanwhile.
+            // Check again, because another reader may have verified the window while this thread waited for the lock.
             if self.is_ready(&bytes) {
                 continue;
             }

@@ -1,6 +1,7 @@
 //! Reads a range of a multi-part body into the RAM cache with direct I/O, and verifies it there.
 //!
-//! Headers and checksums come with the same call wherever they are adjacent to the bytes, so no state of a part is kept.
+//! Each part's header and checksums are read along with its data, in the same system call if they are adjacent. So no per-part state needs
+//! to be cached.
 use std::io::{self, IoSliceMut};
 use std::ops::Range;
 
@@ -90,8 +91,8 @@ impl Object {
         self.pieces(divided, range).map(piece).collect()
     }
 
-    /// Copies the part's unaligned tail from the scratch buffer `around` into `bytes`, and verifies the checksums. Returns `false` if the
-    /// part is damaged.
+    /// Finishes reading `piece` into `bytes` and verifies the result. `around` holds the part's header, its last partial block and its
+    /// checksums; any wanted bytes of that block are copied into `bytes`. Returns `false` if the part is damaged.
     fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], around: &[u8]) -> bool {
         let (header, end) = around.split_at(BLOCK);
         let (last, trailer) = end.split_at(piece.part_len - piece.aligned_len());

@@ -24,15 +24,15 @@ impl SegmentContents {
     pub(crate) fn add(&mut self, leader: u32, hash: u64) {
         let hashes = &mut self.by_leader.entry(leader).or_default().hashes;
         if hashes.len() == hashes.capacity() {
-            // Doubling would waste a third of the memory.
+            // Grow by an eighth, because the default doubling would waste a third of the memory.
             hashes.reserve_exact(hashes.len() / 8 + 4);
         }
         hashes.push(hash);
         self.note_changed(leader);
     }
 
-    /// Counts one hash as stale in the segment that starts at region `leader`. Once about half of the segment's hashes are stale, retains
-    /// only those for which `is_here` returns true, so that overwrites cannot grow the list without bound.
+    /// Records that an entry has left the segment that starts at region `leader`. Its hash stays listed until about half of the list is
+    /// stale. The list is then pruned to the hashes for which `is_here` returns true, so that overwrites cannot grow it without bound.
     pub(crate) fn remove(&mut self, leader: u32, is_here: impl Fn(u64) -> bool) {
         self.note_changed(leader);
         let Some(listed) = self.by_leader.get_mut(&leader) else { return };
@@ -61,7 +61,8 @@ impl SegmentContents {
         self.changed.insert(leader);
     }
 
-    /// Pops a segment from the set of opened, freed or changed segments, and returns its first region.
+    /// Takes the next segment that was opened, freed or modified, so that the eviction policy can re-evaluate it. Returns the segment's
+    /// first region.
     pub(crate) fn next_changed(&mut self) -> Option<u32> {
         self.changed.pop_first()
     }

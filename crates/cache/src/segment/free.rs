@@ -7,7 +7,7 @@ use std::ops::Range;
 pub(super) struct FreeRuns {
     /// Maps the first region of each free run to the run's exclusive end.
     ends: BTreeMap<u32, u32>,
-    /// The length and start of each run.
+    /// The free runs as `(length, first region)`, ordered for best-fit search.
     by_len: BTreeSet<(u32, u32)>,
     regions: u32,
 }

@@ -20,7 +20,7 @@ impl LastHits {
         let since_start = at.saturating_duration_since(self.start);
         let now = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;
         let last = &self.ticks[leader as usize];
-        // Most hits then only read the cache line, which all threads share.
+        // Write only if the time has advanced, so that most hits just read this cache line, which all threads share.
         if last.load(Ordering::Relaxed) < now {
             last.store(now, Ordering::Relaxed);
         }

@@ -4,8 +4,8 @@
 //! word   | state 2 bits | pins 22 bits | sequence number 40 bits |
 //! ```
 //!
-//! Each region has a word and the number of its *leader*; only the word of a segment's first region, its leader,
-//! counts. Allowed changes:
+//! Each region has an atomic word (state, pin count and sequence number) and the index of its *leader*, the first region of its segment.
+//! Only the leader's word is used. A word may change as follows:
 //!
 //! - Any thread may add a pin to any word at any time, and must release it if the word is not as expected. Because of
 //!   such transient pins, no thread ever *stores* a word: every change is a read-modify-write that keeps the pin bits.
@@ -14,11 +14,10 @@
 //! - `Draining -> Free`: the reclaimer, by a compare-and-swap that succeeds only at zero pins. After it a reader's pin
 //!   finds `Free` and is taken back, so nothing can be read while the segment is rewritten.
 //!
-//! A reader pins the leader's word and *then* checks whether the state, the low bits of the sequence number and the
-//! leader of the region still match the index. None of them can change while the pin is held. The caller must make one
-//! more check. A freed region keeps its last leader until it is opened again, and only 14 bits of the number are
-//! compared, so a location from 16384 segments ago may pin another segment. The pin returns the *full* number, which
-//! must be the one in the extent's header.
+//! A reader pins the leader's word and *then* checks that the state, the low bits of the sequence number and the region's leader still
+//! match the index. None of these can change while the pin is held. A stale location can still pass, because a freed region keeps its last
+//! leader until it is reopened, and the 14 compared bits repeat every 16384 segments. So the pin returns the *full* sequence number, which
+//! the caller must compare with the one in the extent's header.
 use std::ops::Range;
 
 use crate::format::location::SEQ_LOW_BITS;
@@ -128,11 +127,12 @@ impl PinTable {
         self.set_state(leader, DRAINING);
     }
 
-    /// Frees a segment that is marked as draining, if it has no pins. Returns whether the segment was freed. If it is still pinned, this
-    /// call happens-before the last unpin, so the unpinning thread sees the caller's earlier writes.
+    /// Frees the segment that starts at region `leader`, if it is marked as draining and has no pins. Returns whether it was freed. A
+    /// thread that unpins the segment after a failed call sees all of the caller's earlier writes, such as a request for space.
     pub(crate) fn try_free(&self, leader: u32) -> bool {
         let word = &self.words[leader as usize];
-        // Changes nothing, but a load could return an older value, and would publish nothing.
+        // Read with a no-op `fetch_or`. A plain load could return a stale value, and would not publish this thread's writes to a later
+        // `unpin`.
         let now = word.fetch_or(0, Ordering::AcqRel);
         let idle = state(now) == DRAINING && pins(now) == 0;
         idle && word
@@ -224,8 +224,8 @@ mod models {
     use super::*;
     use loom::sync::Arc;
 
-    /// A reader pins and reads while the reclaimer frees and the segment is rewritten under a new number: whenever the
-    /// reader holds a pin, the bytes are those of the number it pinned.
+    /// Races a reader against freeing and rewriting the segment. While the reader holds a pin, it must see the bytes of the segment that it
+    /// pinned.
     #[test]
     fn a_pinned_segment_is_never_rewritten() {
         loom::model(|| {
@@ -251,8 +251,8 @@ mod models {
             assert_eq!(table.pins_held(), 0, "transient pins are all taken off");
         });
     }
-    /// The regions of a freed segment go to two new ones, and the one under the old leader has a number that ends like
-    /// the old one's: a reader of the other region does not take it for its own.
+    /// A two-region segment is freed and reused as two segments. The new segment in region 0 has the same low sequence bits as the old one.
+    /// A reader with a stale location in region 1 must not pin it.
     #[test]
     fn a_region_under_a_new_leader_is_never_pinned_by_the_old_one() {
         const ALIKE: u64 = 1 + (1 << SEQ_LOW_BITS);
@@ -281,8 +281,8 @@ mod models {
         });
     }
 
-    /// A writer asks for space while a reader releases the last pin: the reclaimer finds the pin gone, or the reader finds the
-    /// request and wakes the reclaimer.
+    /// Races a writer's request for space against the release of the last pin. Either the eviction thread sees that the pin is gone, or the
+    /// reader sees the request and wakes that thread.
     #[test]
     fn a_released_pin_is_found_or_reported() {
         loom::model(|| {
@@ -306,11 +306,11 @@ mod models {
         });
     }
 
-    /// Two readers, and a reclaimer that seals, drains and frees: whatever the order, no pin is lost, and freeing
-    /// works once both are gone.
+    /// Races two readers against a thread that seals, drains and frees their segment. No pin may be lost, and the segment can be freed once
+    /// both readers are done.
     #[test]
     fn pins_of_two_readers_are_all_counted() {
-        // Three threads have too many interleavings: those with up to three preemptions.
+        // Three threads have too many interleavings, so check only those with up to three preemptions.
         let mut bounded = loom::model::Builder::new();
         bounded.preemption_bound = Some(3);
         bounded.check(|| {

@@ -61,15 +61,16 @@ pub(crate) struct SpaceNeed {
     pub(crate) lane: Option<Arc<Lane>>,
 }
 
-/// A guard that gives one long body dedicated segments until it is dropped. See [`crate::segment::space`].
+/// A guard that gives one large body its own segments, so that removing the body frees whole segments. Dropping the guard lets other
+/// writers fill the last one. See [`crate::segment::space`].
 #[derive(Debug)]
 pub(crate) struct Lane {
     segments: Arc<SegmentAllocator>,
     body: u64,
 }
 
-/// The queue of writers waiting for space, and the wake-up state of the reclaimer (the eviction thread). Cache-line aligned to avoid false
-/// sharing, because every unpin reads it and every hit writes neighbouring fields.
+/// The queue of writers waiting for space, and the state used to wake the eviction thread. It is cache-line aligned to avoid false sharing:
+/// every unpin reads this struct, and every hit writes to fields next to it.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(crate) struct SpaceDemand {
@@ -111,8 +112,8 @@ const MAX_WAITING: usize = 1024;
 /// thread.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Returns how many of the file's `regions` regions are kept free for eviction, which needs somewhere to copy a segment's surviving objects
-/// before it can free the segment.
+/// Returns how many regions to keep free for eviction, out of `regions` in total. Eviction needs somewhere to copy a segment's surviving
+/// objects before it can free the segment.
 fn spare_regions(regions: u32) -> u32 {
     ((regions + 10) / 20).min(3)
 }
@@ -301,7 +302,8 @@ impl SpaceDemand {
         !self.is_wanted.load(Ordering::Relaxed)
     }
 
-    /// Updates `is_wanted`. Call it under the lock after each change of the requests.
+    /// Updates the lock-free `is_wanted` flag to show whether any writer is waiting. Call it with `state` locked, after each change to the
+    /// request queue.
     fn note_requests(&self, state: &State) {
         self.is_wanted.store(!state.requests.is_empty(), Ordering::Relaxed);
     }
@@ -327,10 +329,10 @@ impl SpaceDemand {
     /// Wakes the reclaimer (the eviction thread) after an unpin, if writers are waiting. Every hit calls this, so it takes the lock only in
     /// that case.
     ///
-    /// A relaxed load suffices. After the reclaimer has seen a request, it tries to free the draining segments by a read-modify-write
-    /// of their pin words ([`PinTable::try_free`]). If the pin was released before that, the reclaimer frees the segment. If it is
-    /// released afterwards, the release acquires all that the reclaimer had seen, so the load returns `true`. `segment/pin.rs` has a
-    /// model of this. For pinned segments that are not draining yet, the reclaimer looks again after [`DRAIN_POLL_INTERVAL`] at the latest.
+    /// A relaxed load cannot lose a wake-up. After seeing a request, the reclaimer does a read-modify-write on the pin count of each
+    /// segment that it is freeing ([`PinTable::try_free`]). If the unpin came first, the reclaimer frees the segment. If the unpin comes
+    /// later, it synchronizes with that operation, so this load sees the request. A loom test in `segment/pin.rs` checks this. The
+    /// reclaimer polls other pinned segments at least every [`DRAIN_POLL_INTERVAL`].
     pub(crate) fn notify_unpinned(&self) {
         if !self.is_wanted.load(Ordering::Relaxed) {
             return;
@@ -361,8 +363,8 @@ impl SpaceDemand {
         self.state.lock().nudged |= is_more;
     }
 
-    /// Blocks the reclaimer (the eviction thread) until there is work, or for at most [`DRAIN_POLL_INTERVAL`] if `is_draining`. Returns
-    /// `None` on shutdown.
+    /// Blocks the eviction thread until there is work. If a segment is waiting for its pins to be released (`is_draining`), blocks for at
+    /// most [`DRAIN_POLL_INTERVAL`]. Returns `None` on shutdown.
     pub(crate) fn wait(&self, is_draining: bool) -> Option<ReclaimWork> {
         let mut state = self.state.lock();
         let idle = state.requests.is_empty() && !state.nudged && !state.stop;
@@ -381,7 +383,7 @@ impl SpaceDemand {
         });
         self.note_requests(&state);
         if state.requests.is_empty() {
-            // The last writer may have given up without space. Overdue readers can go on.
+            // Clear the flag, because the last waiting writer may have given up. Readers then no longer need to release long-held pins.
             self.set_starved(false);
         }
         Some(

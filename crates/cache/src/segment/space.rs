@@ -3,9 +3,9 @@
 //! A segment is a run of adjacent regions that is filled from its start and freed as a whole. This module does no I/O,
 //! so its lock is never held during I/O.
 //!
-//! Writers share one open segment of each kind. A long body gets a *lane* instead: open segments that only it fills,
-//! one after the other. So its writer and its readers pin little else, and its removal frees whole segments. A lane
-//! begins in the shared segment, and other writers fill the rest of its last one, so it wastes no space.
+//! Writers share one open segment of each kind. A long body instead gets a *lane*: a series of segments that only this body fills. Its
+//! writer and readers therefore pin little other data, and removing it frees whole segments. A lane wastes no space, because it starts in
+//! the shared segment and other writers fill the rest of its last segment.
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ pub(crate) enum SegmentClass {
     SmallMain,
     /// Large objects that were used, and were therefore copied here instead of being evicted.
     LargeMain,
-    /// Small objects covered by keeps (eviction exemptions). On disk, this kind is recorded as [`Self::SmallMain`].
+    /// Small objects that are kept, meaning exempt from eviction. On disk, this class is recorded as [`Self::SmallMain`].
     SmallKept,
     /// Large objects covered by keeps (eviction exemptions).
     LargeKept,
@@ -133,16 +133,16 @@ pub(crate) struct SpaceMap {
     ended_lanes: Vec<u32>,
     next_seq: u64,
     next_age: u64,
-    /// While eviction copies surviving objects, the next segment sequence number at the time the copying began. Segments from this number
-    /// on may hold the copies. `None` at other times.
+    /// Identifies the segments opened since eviction began copying surviving objects: their sequence numbers are at least this value.
+    /// `None` while eviction is not copying.
     copies_from: Option<u64>,
 }
 
 /// Maximum number of regions to which a segment is extended, unless a single large reservation needs more. Segments are pinned and evicted
 /// whole, so they should stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
-/// When a write does not fit, its segment is extended only if more than `1 / MAX_WASTE_DIVISOR` of the segment would otherwise be
-/// wasted. Extending has a cost, because longer segments make eviction coarser and mix hot and cold objects.
+/// A segment whose free tail is too short for a write is extended only if that tail exceeds `1 / MAX_WASTE_DIVISOR` of the segment. A
+/// smaller tail is left unused, because longer segments make eviction coarser and mix hot and cold objects.
 const MAX_WASTE_DIVISOR: u64 = 16;
 
 impl SpaceMap {
@@ -179,13 +179,14 @@ impl SpaceMap {
         let open = self.open[kind as usize].and_then(|leader| self.segments.get(&leader));
         let is_for_copies = open.zip(self.copies_from).map(|(open, from)| open.seq >= from);
         if spare > 0 && max_regions == 0 && is_for_copies == Some(true) {
-            // Writers would fill the segment that the reclaimer has just opened for copies, and it would never finish.
+            // Keep writers out of the segment that eviction has just opened for surviving objects. If they filled it, eviction would never
+            // finish copying.
             return None;
         }
         if let Some(reservation) = self.reserve_in_open(kind, len, align) {
             return Some((reservation, None));
         }
-        // The reclaimer's copies do not extend the writers' segment either.
+        // Eviction (`spare == 0`) does not extend a segment that was opened for writers before the copying began.
         let extends = spare > 0 || is_for_copies != Some(false);
         if let Some(opened) =
             extends.then(|| self.extend_open(kind, len, align, max_regions)).flatten()
@@ -198,8 +199,8 @@ impl SpaceMap {
         self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
     }
 
-    /// Reserves `len` bytes in a segment dedicated to the body with ID `body`. Uses the segment shared by all writers if too many bodies
-    /// already have dedicated segments.
+    /// Reserves `len` bytes in a segment dedicated to the body with ID `body`, leaving `spare` regions free. Uses the segment shared by all
+    /// writers if too many bodies already have dedicated segments (lanes).
     pub(crate) fn reserve_in_lane(
         &mut self,
         body: u64,
@@ -213,9 +214,9 @@ impl SpaceMap {
             (self.reserve(kind, len, align, spare), shared)
         } else {
             let reserved = self.reserve(kind, len, align, spare)?;
-            // Each lane keeps half a region empty on average.
+            // Limit the number of lanes, because each leaves half a region empty on average.
             let max_lanes = (self.owner.len() / 16).clamp(4, 64).min(self.owner.len() / 4);
-            // The reclaimer may need the shared segment for its copies.
+            // Do not turn the shared segment into a lane while eviction is copying objects, because the copies may need that segment.
             if self.lanes.len() >= max_lanes || self.copies_from.is_some() {
                 return Some(reserved);
             }
@@ -243,8 +244,8 @@ impl SpaceMap {
         is_stale.then(|| self.close(leader)).map(|()| leader)
     }
 
-    /// Reuses a partly filled segment left by a large upload, making it the open segment of class `kind` if the current one cannot fit
-    /// `len` bytes. Returns the first region of the segment that this closes, if any.
+    /// If the open segment of class `kind` cannot fit `len` bytes, replaces it with a partly filled segment left over from a large upload
+    /// (an ended lane). Returns the first region of the replaced segment, which is now closed.
     pub(crate) fn continue_ended_lane(
         &mut self,
         kind: SegmentClass,
@@ -291,7 +292,7 @@ impl SpaceMap {
         if let Some(segment) = sealed.and_then(|leader| self.segments.get_mut(&leader)) {
             segment.open = false;
         }
-        // Its age is that of its last extent. Otherwise a segment that filled slowly would be evicted at once.
+        // Date the closed segment from now, not from its opening. Otherwise a segment that filled slowly would be evicted at once.
         if let Some(leader) = sealed {
             self.mark_newest(leader);
         }

@@ -1,4 +1,4 @@
-//! [`Catalog`], which objects exist and where they lie.
+//! [`Catalog`], the in-memory record of which objects exist and where they are stored.
 use std::fmt;
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ impl Catalog {
         &self.segments.pins
     }
 
-    /// The most bytes that keeps may claim.
+    /// Maximum number of bytes that may be reserved for kept (eviction-exempt) objects.
     pub(crate) fn max_kept_bytes(&self) -> u64 {
         self.keeps.limits.bytes
     }
@@ -93,7 +93,8 @@ impl Catalog {
 
     /// Whether the key with this hash has a stored object or a running upload.
     pub(crate) fn has_object_or_upload(&self, hash: u64) -> bool {
-        // In this order, because an upload ends after its object is in the index.
+        // Check uploads first. An upload ends only after its object is indexed, so this order cannot miss one that finishes between the
+        // checks.
         self.rules.has_upload(hash) || self.index.find(hash).is_some()
     }
 
@@ -187,7 +188,7 @@ impl Catalog {
         self.release_replaced(Some(location));
         self.descriptions.remove(description.version);
         if location.is_internal() {
-            // The removal of the object that it belongs to is reported instead.
+            // Do not report an internal entry such as a body part. The removal of its owning object is reported instead.
             return true;
         }
         match why {
@@ -221,7 +222,7 @@ impl Catalog {
         if location.role() != ExtentRole::Divided {
             return;
         }
-        // If its segment is freed already, the reclaimer finds the parts without an owner.
+        // If the object's segment is already freed, leave the orphaned parts for the eviction thread to find.
         let Some((leader, seq)) = self.try_pin(location) else { return };
         self.orphans
             .push(Orphan::Record { leader, version: Version { unit: location.unit(), seq } });

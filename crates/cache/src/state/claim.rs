@@ -1,8 +1,8 @@
 //! Protects the body parts of uploads that are not committed yet.
 //!
-//! A new part is not in the index, and its body pins its segment. If such pins hold too much other space, the reclaimer
-//! enters the parts into the index and releases the pins (`evict/unpin.rs`). From then on it may move the parts,
-//! but not evict them.
+//! A newly written part is not in the index yet, so its upload pins the part's segment. If these pins tie up too much unrelated space, the
+//! eviction thread indexes the parts and releases the pins (`evict/unpin.rs`). From then on that thread may move the parts, but not evict
+//! them.
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
@@ -49,8 +49,8 @@ pub(crate) struct BodyClaim {
     kept: bool,
 }
 
-/// A [`BodyClaim`] shared by a writer and the reclaimer (the eviction thread), until the writer takes it out to commit the object. The
-/// reclaimer holds the lock while committing parts, so the object cannot be committed before them.
+/// An upload's [`BodyClaim`], shared by the writer and the eviction thread. The writer takes the claim out to commit the object. The
+/// eviction thread may commit the body's parts early, and holds the lock meanwhile so that the object cannot be committed before its parts.
 pub(crate) type SharedClaim = tokio::sync::Mutex<Option<BodyClaim>>;
 
 /// The registry of the [`BodyClaim`] guards of all running uploads.
@@ -87,7 +87,8 @@ impl BodyClaims {
         self.shared.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Whether `hash` identifies a body part of an upload in progress that was indexed early and unpinned. Such a part must not be evicted.
+    /// Whether `hash` identifies an unpinned body part of a running upload. No pin protects such a part, so eviction must check for it and
+    /// spare it.
     pub(crate) fn has_unpinned_part(&self, hash: u64) -> bool {
         self.unpinned.lock().contains(&hash)
     }

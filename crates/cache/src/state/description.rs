@@ -21,10 +21,10 @@ pub(crate) struct Description {
     pub(crate) meta: ObjectMeta,
     pub(crate) annex: HeaderAnnex,
     pub(crate) hash: u64,
-    /// The purge sequence number (generation) when the object's upload began. Only later purges apply to the object.
+    /// The value of the cache's purge counter when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
-    /// The latest purge sequence number (generation) that the object was checked against and survived. Saves repeating the check on each
-    /// hit.
+    /// The value of the cache's purge counter when the object was last found not to be purged. Hits skip the purge rules until the counter
+    /// changes.
     judged: AtomicU64,
     pub(crate) version: Version,
     /// Absolute offset of the body.
@@ -43,9 +43,9 @@ pub(crate) struct Description {
     verified: Box<[AtomicU64]>,
     /// Number of windows (1 MiB body ranges) not verified yet. Makes checking the whole body a single load.
     unverified: AtomicU64,
-    /// A sample of the small-object [write counter](super::pack_tail::PackTail::mark), taken when the body was last verified. Used to tell
-    /// whether the body left the page cache because of an append to its last block, or because of memory pressure. Zero if that block was
-    /// not being appended to.
+    /// The small-object [write counter](super::pack_tail::PackTail::mark) when the body was last verified, or zero if objects were not
+    /// being appended to the body's last block. An append evicts that block from the page cache, so the counter tells such evictions apart
+    /// from memory pressure.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the body's parts, if the body is stored in parts.
     pub(crate) places: Mutex<Option<Arc<PartLocations>>>,
@@ -65,7 +65,7 @@ impl Description {
         parts: ExtentOffsets,
         annex: HeaderAnnex,
     ) -> Self {
-        // Each part has its own description, which records what was verified.
+        // A multi-part body needs no verification bits here, because each part tracks them in its own `Description`.
         let inline = if annex.divided.is_some() { 0 } else { meta.len };
         let windows = inline.div_ceil(WINDOW_BYTES);
         let words = usize::try_from(windows.div_ceil(64)).unwrap_or(usize::MAX);
@@ -178,8 +178,8 @@ impl Description {
         is_own.then_some(sums)
     }
 
-    /// The latest purge sequence number (generation) that the object was checked against and survived. Saves repeating the check on each
-    /// hit.
+    /// Returns the value of the cache's purge counter when the object was last found not to be purged. Hits skip the purge rules until the
+    /// counter changes.
     pub(crate) fn checked_generation(&self) -> u64 {
         self.judged.load(Ordering::Relaxed)
     }
@@ -215,7 +215,7 @@ impl Description {
         let tags: usize = self.meta.tags.iter().map(|tag| tag.len() + size_of::<String>()).sum();
         let text =
             self.meta.key.len() + self.meta.content_type.as_ref().map_or(0, String::len) + tags;
-        // The description, the overhead of three allocations, and a slot of the map.
+        // The total includes this struct, plus 112 bytes for the overhead of three allocations and a map slot.
         let attributes = self.annex.attributes.len();
         let parts = self.annex.divided.map_or(0, |divided| divided.part_count(self.meta.len));
         let places = PART_LOCATION_BYTES

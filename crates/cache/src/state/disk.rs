@@ -55,10 +55,10 @@ impl Disk {
         self.device.file().filter(|file| file.is_mapped())
     }
 
-    /// Flushes the device, and returns the number of flushes that have failed before.
+    /// Flushes the device. On success, returns the total number of earlier flushes that failed.
     ///
-    /// A failed flush may lose the writes of all threads, and the system reports that to only one of them. So a write is
-    /// on the medium only if this number is the same as before the write.
+    /// A failed flush may lose the writes of all threads, but the OS reports the error to only one of them. So a write is durable only if
+    /// this count is unchanged since before the write.
     pub(crate) fn flush(&self) -> io::Result<u64> {
         let mut failed = self.failed_flushes.lock();
         self.device.sync().inspect_err(|_| *failed += 1)?;
@@ -80,7 +80,7 @@ impl Disk {
         &self.memory.frames
     }
 
-    /// An empty buffer for `len` bytes, from the pool of short buffers.
+    /// Acquires an empty buffer with room for `len` bytes from the pool of small buffers.
     pub(crate) fn short_buffer(&self, len: usize) -> Result<PooledBuffer, BufferError> {
         self.memory.short.acquire(len)
     }
@@ -95,7 +95,9 @@ impl Disk {
         self.short_buffer(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
     }
 
-    /// An empty buffer for a long body, for [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
+    /// Acquires an empty buffer for a long body of which `written` bytes are written and `left` remain, if known. Prefers RAM cache memory.
+    /// Returns `None` if that is unavailable and the rest is too short for a large buffer. Implements
+    /// [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
     pub(crate) fn body_buffer(
         &self,
         written: u64,

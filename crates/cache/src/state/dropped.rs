@@ -1,4 +1,4 @@
-//! [`DroppedEntries`], the entries that readers took out of the index, until the committer journals their removal.
+//! [`DroppedEntries`], which remembers the index entries that readers removed until those removals are journaled.
 use parking_lot::Mutex;
 
 /// Maximum number of removed index entries that are remembered until the commit thread journals their removal.
@@ -30,7 +30,8 @@ impl DroppedEntries {
         is_removed
     }
 
-    /// Whether a reader may have removed `hash` from the index without that removal having been collected for the journal yet.
+    /// Whether `hash` may have been removed from the index by a reader and still be waiting for the journal. Always true once the queue has
+    /// overflowed.
     pub(crate) fn may_have(&self, hash: u64) -> bool {
         let state = self.0.lock();
         state.has_overflowed || state.hashes.contains(&hash)

@@ -1,12 +1,13 @@
 //! Ghosts: the keys of recently evicted objects.
 //!
-//! A key that is stored again while it has a ghost was evicted too early. Its object skips probation if it was used later than the
-//! objects that it would push out of main, as in LIRS. So a loop that is larger than the cache leaves a part of itself in main. If the
-//! key returns very soon, a little more space for the queue that evicted it would have made it a hit, so that queue grows, as in ARC.
+//! Eviction has two queues: probation for new objects, and main for reused ones. A key that is stored again while it has a ghost was
+//! evicted too early. As in LIRS, its object skips probation if it was used more recently than the objects that it would displace from
+//! main. A cyclic scan larger than the cache therefore stays partly cached. If the key returns very soon, the queue that evicted it grows,
+//! as in ARC, because a little more space would have made it a hit.
 use parking_lot::Mutex;
 
-/// Remembers recently evicted keys (ghosts). If such a key is stored again, it was evicted too early, which is used to balance the eviction
-/// queues for new and for reused objects.
+/// Remembers recently evicted keys (ghosts). A key that is stored again was evicted too early. The table uses that signal to balance the
+/// sizes of the two eviction queues, for new and for reused objects.
 #[derive(Debug)]
 pub(crate) struct GhostTable {
     /// The cache's data capacity in bytes.
@@ -60,8 +61,9 @@ const PROBATION_PERCENT: (u64, u64) = (10, 90);
 const STEP_FACTOR: u64 = 8;
 /// One object changes the target size of the probation queue (new objects) by at most `capacity / MAX_STEP_DIVISOR`.
 const MAX_STEP_DIVISOR: u64 = 25;
-/// If the probation queue (new objects) exceeds its target size by more than this many percentage points, keys evicted from it go directly
-/// to the main queue when stored again. The margin is needed because the measured sizes lag behind running uploads.
+/// How many percentage points the probation queue (new objects) may exceed its target before it counts as oversized. While it is oversized,
+/// keys that it evicted go straight to the main queue when stored again. The margin is needed because the measured sizes lag behind running
+/// uploads.
 const PROBATION_MARGIN_PERCENT: u64 = 10;
 /// The table of evicted keys has one 8-byte slot per this many index entries.
 const ENTRIES_PER_SLOT: u64 = 8;
@@ -80,7 +82,7 @@ impl GhostTable {
     pub(crate) fn new(capacity: u64, max_entries: u64) -> Self {
         let slots = usize::try_from(max_entries / ENTRIES_PER_SLOT).unwrap_or(0).max(1024);
         let probation = capacity / 100 * PROBATION_PERCENT.0;
-        // Zeroed memory becomes resident only when objects are evicted.
+        // The zeroed table uses no physical memory until evictions write to it.
         let state = State {
             slots: vec![0; slots],
             evicted: [0; 2],
@@ -101,7 +103,7 @@ impl GhostTable {
         let tick = self.bytes_to_ticks(*evicted) & TICK_MASK;
         let youngest = state.queues.youngest;
         let used = unused_since.map_or(youngest, |age| age.min(youngest)) & AGE_MASK;
-        // Rounded to the nearest power of two, and never zero.
+        // Store log2 of the size, rounded to the nearest power of two. The value is at least 1, because an all-zero slot means empty.
         let size = u64::from((bytes + bytes / 2).max(2).ilog2());
         let times = used << AGE_SHIFT | tick << TICK_SHIFT;
         *state.slot(hash) =
@@ -135,11 +137,12 @@ impl GhostTable {
         let QueueSnapshot { youngest, oldest_in_main, probation_percent } = state.queues;
         let used = youngest.saturating_sub(youngest.wrapping_sub(ghost >> AGE_SHIFT) & AGE_MASK);
         let beats_main = oldest_in_main.is_some_and(|oldest| used >= oldest);
-        // Probation grows at the cost of the oldest objects of main. That gains nothing if the key was used before them.
+        // Resize the queues after a premature eviction. Growing probation displaces the oldest objects in main, so do that only if this key
+        // was used no earlier than they were.
         if ticks < PREMATURE_TICKS && (from_main || beats_main) {
             let bytes = 1u64 << (ghost >> 1 & 63);
             let step = bytes.saturating_mul(STEP_FACTOR).min(self.capacity / MAX_STEP_DIVISOR);
-            // Main loses objects that have proved themselves, so its ghosts count twice.
+            // A premature eviction from main counts double, because objects in main have already proved useful.
             let moved = if from_main {
                 state.probation.saturating_sub(2 * step)
             } else {
@@ -152,7 +155,8 @@ impl GhostTable {
         let has_room = oldest_in_main.is_none()
             || probation_percent
                 > self.percent_of_capacity(state.probation) + PROBATION_MARGIN_PERCENT;
-        // Main made its room by evicting this key. In a loop, the key would push out the next one, and that one the next.
+        // Free room in main does not readmit a key that main itself evicted to make that room. In a cyclic scan, each returning key would
+        // push out the next.
         ticks < LIFETIME_TICKS && (beats_main || has_room && !from_main)
     }
 

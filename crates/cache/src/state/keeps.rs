@@ -1,4 +1,4 @@
-//! The active keeps (eviction exemptions), indexed by the hashes of their key prefixes, and the limits on keeps.
+//! The table of active keeps, and their limits. A keep is a named record that exempts a set of stems (key prefixes) from eviction.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -58,11 +58,12 @@ pub(crate) struct KeepTable {
     by_name: SharedSet<Arc<KeepEntry>>,
     stem_bytes: SharedSet<StemValue>,
     stem_ends: SharedSet<StemValue>,
-    /// The `(expiry time, storage slot)` of each keep that protects at least one key prefix.
+    /// The expiry time and on-disk slot number of each keep that protects at least one key prefix. Used to find when the last protection
+    /// ends.
     protecting: SharedSet<(u64, u32)>,
     keep_count: u64,
     stem_count: u64,
-    /// Total bytes reserved by all keeps. A `u128` cannot overflow here, so removing a keep can subtract exactly.
+    /// Total bytes reserved by all keeps. A `u128` never needs to saturate, so the total stays exact when a keep is subtracted again.
     claimed_bytes: u128,
     /// Total index entries reserved by all keeps (eviction exemptions).
     claimed_entries: u128,
@@ -95,7 +96,8 @@ pub(crate) struct KeepEntry {
     stems: Box<[(u64, u64)]>,
 }
 
-/// The declared size or the expiry time that one keep sets for a stem (key prefix). If several keeps share the stem, the maximum applies.
+/// A value that the keep stored in `slot` sets for the key prefix with hash `hash`. The value is a size or an expiry time, depending on the
+/// containing set. If several keeps share the prefix, the largest value applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct StemValue {
     hash: u64,
@@ -138,15 +140,15 @@ impl ActiveKeeps {
     pub(crate) fn publish(&self, next: KeepTable) {
         let mut table = self.table.write();
         self.is_any.store(next.keep_count > 0, Ordering::Release);
-        // Freed after the lock is released, so that lookups do not wait for that.
+        // Drop the old table only after releasing the lock, so that lookups do not wait while it is freed.
         let _earlier = std::mem::replace(&mut *table, Arc::new(next));
         drop(table);
         drop(self.evicting.lock());
     }
 }
 
-/// Returns how many bytes per region may be exempted from eviction: three quarters of the region. The result is lower for small regions
-/// that body parts cannot fill well.
+/// Returns how many bytes per region may be exempted from eviction, normally three quarters of the region. Small regions allow less,
+/// because the fixed-size parts of large bodies leave more of their space unused.
 fn keepable_in_region(layout: &FileLayout) -> u64 {
     let region = layout.region_size;
     (part::bytes_in_region(region) + region / 16).min(region) / 4 * 3
@@ -166,14 +168,14 @@ impl KeepLimits {
         let divided = DividedBody { body: 0, part_bytes: part::choose_size(region) };
         let parts = divided.part_count(len);
         let last = divided.part_range(parts - 1, len);
-        // Last parts of some lengths fill a region worse than whole parts do.
+        // Charge the last part for its share of a region, because parts of some lengths pack less tightly than full-size parts.
         let in_region = (region / large_extent_len(len - last.start)).max(1);
         let padded = last.start + part::bytes_in_region(region) / in_region;
         Footprint { bytes: padded.max(len) + HEADER_BYTES, entries: parts + 1 }
     }
 
-    /// Checks the proposed table `next` against the limits on keeps (eviction exemptions). Disk space and index entries may exceed their
-    /// limits if they do not grow compared with `before`. `most_bytes` can raise the disk space limit.
+    /// Checks that the proposed keep table `next` is within the limits. Disk space and index entries may be over their limits if they are
+    /// no higher than in the current table, `before`. `most_bytes` replaces the disk space limit if it is larger.
     pub(crate) fn check(
         &self,
         next: &KeepTable,
@@ -205,7 +207,7 @@ impl KeepEntry {
         let stems =
             keep.stems.iter().map(|declared| (hash_key(secret, &declared.stem), declared.bytes));
         let mut stems: Vec<(u64, u64)> = stems.collect();
-        // Of equal stems, the largest comes first and stays.
+        // Sort in descending order, so that deduplication retains the largest size declared for each stem.
         stems.sort_unstable_by(|first, other| other.cmp(first));
         stems.dedup_by_key(|(hash, _)| *hash);
         let bytes = stems.iter().fold(0u64, |sum, (_, bytes)| sum.saturating_add(*bytes));
@@ -289,7 +291,8 @@ impl KeepTable {
         self.stem_count -= entry.stems.len() as u64;
     }
 
-    /// Updates the reserved totals when a body's size changes from `old` to `new` bytes. `None` means no body.
+    /// Updates the total disk space and index entries reserved by keeps, when one reservation changes from `old` to `new` bytes. `None`
+    /// means no reservation.
     fn replace_claim(&mut self, old: Option<u64>, new: Option<u64>, limits: &KeepLimits) {
         let [old, new] =
             [old, new].map(|len| len.map(|len| limits.footprint(len)).unwrap_or_default());

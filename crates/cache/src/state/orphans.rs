@@ -1,4 +1,4 @@
-//! Parts whose object is gone, until they are removed.
+//! The cleanup queue for orphans: stored parts of a large body whose object no longer exists.
 use std::cmp::Reverse;
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -58,8 +58,8 @@ impl OrphanQueue {
 
     /// Starts the post-crash search for orphaned body parts.
     pub(crate) fn start_search(&self, mut search: OrphanSearch) {
-        // Sorted backwards, because the last ones are taken first. They are then read in the order of the file, so that
-        // the disk reads ahead.
+        // Sort by descending file position, because the search takes records from the end. It then reads them in file order, which benefits
+        // from read-ahead.
         search.records.sort_unstable_by_key(|(_, location)| Reverse(location.unit()));
         self.searching.store(true, Ordering::Release);
         self.push(Orphan::Search(search));
@@ -77,7 +77,7 @@ impl OrphanQueue {
 
     /// Whether orphaned body parts may remain, so that the next startup must search for them even after a clean shutdown.
     pub(crate) fn may_have_orphans(&self) -> bool {
-        // The order matters: a claim that is given up adds an orphan before it is subtracted.
+        // Check `claims` before the queue. An aborted upload queues its orphan before it decrements `claims`, so this order cannot miss it.
         self.claims.load(Ordering::Acquire) > 0
             || self.searching.load(Ordering::Acquire)
             || self.has_waiting()
@@ -102,7 +102,7 @@ impl OrphanQueue {
         self.changed.notify_all();
     }
 
-    /// Waits while the queue is too long.
+    /// Blocks while more than `MAX_BACKLOG` cleanup tasks are queued, so that the cleanup can catch up. Returns early on shutdown.
     pub(crate) fn wait_while_backlogged(&self) {
         let mut state = self.state.lock();
         while state.waiting.len() > MAX_BACKLOG && !state.stop {

@@ -1,7 +1,7 @@
 //! Overdue purges: removals and purges that were requested and are not durable, because the disk failed or the caller gave up.
 //!
-//! They hide their objects from readers, whatever the objects' age. The committer adds them to each batch until they are durable.
-//! A writer of a key that they cover waits for that, so they never remove an object that was stored after they failed.
+//! An overdue purge hides all matching objects from readers, regardless of their age. The commit thread retries it with each batch until it
+//! is durable. A write of a matching key waits for that, so a retry never removes an object that was stored after the purge failed.
 use std::collections::HashMap;
 
 use crate::format::location::Location;
@@ -9,8 +9,8 @@ use crate::format::rule::RuleScope;
 
 /// Maximum number of failed prefix and tag purges that are remembered for a retry. Further failed purges are not retried.
 const MAX_SCOPES: usize = 1024;
-/// Limit on the retry list of failed removals. It applies only to keys that have no stored object, since the index size already bounds the
-/// number of other keys.
+/// Once this many failed removals await a retry, further ones are remembered only if their key has an object or a running upload. Those
+/// need no limit, because the index size already bounds their number.
 const MAX_ABSENT_KEYS: usize = 4096;
 /// Maximum number of failed single-key removals that are retried in one commit batch.
 const KEYS_PER_BATCH: usize = 512;
@@ -40,8 +40,8 @@ impl OverduePurges {
         self.keys.len() + self.scopes.len()
     }
 
-    /// Remembers a failed removal or purge for a retry, unless too many are pending. `is_present` is true if the key has an object or a
-    /// running upload.
+    /// Remembers a failed removal or purge for a retry, unless too many are pending. A key that has an object or a running upload
+    /// (`is_present`) is always remembered.
     pub(super) fn add(&mut self, target: PurgeTarget, is_present: bool) {
         match target {
             PurgeTarget::Key { hash, only_at }

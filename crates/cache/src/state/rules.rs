@@ -19,13 +19,13 @@ pub(crate) const MAX_RULES: usize = 1024;
 /// How often the purge sweep checks whether the uploads that predate a purge have finished.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The active prefix and tag purges (rules). Each rule increments a counter, the generation. Objects record the generation at which their
-/// upload began, so a rule applies only to older objects.
+/// The active prefix and tag purges, called rules. Adding a rule increments a counter, the generation. Each object records the generation
+/// at which its upload began, so that a rule applies only to older objects.
 #[derive(Debug)]
 pub(crate) struct PurgeRules {
     generation: AtomicU64,
-    /// The current purge sequence number. An object that was already checked against this number needs no new purge check. Set to
-    /// [`u64::MAX`] to force the check while failed purges await a retry. Written only while `overdue` is locked.
+    /// The generation (purge counter) that an object must have been checked against to skip the purge check. Normally equals `generation`,
+    /// but is [`u64::MAX`] while failed purges await a retry, so that every object is checked. Written only while `overdue` is locked.
     to_judge: AtomicU64,
     changes: AtomicU64,
     overdue: RwLock<OverduePurges>,
@@ -50,7 +50,8 @@ struct Uploads {
 #[derive(Debug, Default)]
 struct KeyUploads {
     under_way: usize,
-    /// Number of purges of the key during these uploads.
+    /// How many times the key has been purged while it had running uploads. An upload fails to commit if this count has changed since it
+    /// began.
     purges: u64,
 }
 
@@ -161,7 +162,8 @@ impl PurgeRules {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Registers an upload that begins now.
+    /// Registers a new upload of the key with this hash, so that later purges also apply to it. Dropping the returned ticket unregisters
+    /// the upload.
     pub(crate) fn begin_upload(self: &Arc<Self>, hash: u64) -> UploadTicket {
         let mut uploads = self.uploads.lock();
         let generation = self.generation();
@@ -178,7 +180,7 @@ impl PurgeRules {
         }
     }
 
-    /// Returns the purge sequence number at which the oldest running upload began, or `u64::MAX` if no upload is running.
+    /// Returns the generation (purge counter) at which the oldest running upload began, or `u64::MAX` if no upload is running.
     fn oldest_upload(&self) -> u64 {
         self.uploads.lock().by_generation.keys().next().copied().unwrap_or(u64::MAX)
     }
@@ -243,8 +245,8 @@ impl PurgeRules {
         self.overdue.read().len()
     }
 
-    /// Hides the objects of a failed purge until the purge is retried. `is_present` is true if the target key has an object or a running
-    /// upload.
+    /// Queues a failed purge for a retry, and hides its objects until then. `is_present` means that the target key has an object or a
+    /// running upload, which exempts it from the queue's size limit.
     pub(crate) fn add_overdue(&self, target: PurgeTarget, is_present: bool) {
         self.change_overdue(|overdue| overdue.add(target, is_present));
     }
@@ -278,7 +280,7 @@ impl PurgeRules {
             )
         };
         let live = self.live.read();
-        // The rules are in the order of their generations.
+        // Skip the rules that this object was already checked against. The rules are sorted by generation.
         let judged =
             live.partition_point(|live| live.rule.generation <= description.checked_generation());
         live[judged..].iter().find(covers).cloned()
@@ -297,13 +299,13 @@ impl PurgeRules {
     pub(crate) fn apply(&self, rule: PurgeRule, tally: Arc<PurgeTally>) {
         let generation = rule.generation;
         self.live.write().push(LiveRule::new(rule, tally));
-        // Published after the rule, so that a reader that sees the generation also sees the rule.
+        // Publish the generation after the rule, so that a reader that sees the new generation also sees the rule.
         self.change_overdue(|_| self.generation.store(generation, Ordering::Release));
         self.wake.lock().pending = true;
         self.changed.notify_all();
     }
 
-    /// Returns the current purge sequence number and the active purge rules, for writing to a checkpoint.
+    /// Returns the current generation (purge counter) and the active purge rules, for writing to a checkpoint.
     pub(crate) fn snapshot(&self) -> (u64, Vec<PurgeRule>) {
         let live = self.live.read();
         (self.generation(), live.iter().map(|live| live.rule.clone()).collect())
@@ -343,7 +345,7 @@ impl PurgeRules {
     /// Returns the unfinished purge rules that are older than all running uploads. No upload can add an object that these rules apply to,
     /// so one full scan can finish them.
     pub(crate) fn sweepable_rules(&self) -> Vec<Arc<LiveRule>> {
-        // Rules first. An upload that begins after a rule was read is not older than that rule.
+        // Read the rules before the uploads. Any upload that this misses began after all of these rules, so they do not apply to it.
         let mut rules = self.unswept_rules();
         let oldest = self.oldest_upload();
         rules.retain(|live| live.rule.generation <= oldest);

@@ -1,7 +1,8 @@
 //! A sorted set whose clones share their memory: a B+ tree that copies a node when it changes.
 use std::sync::Arc;
 
-/// Maximum number of items in a tree node. Underfull nodes are never merged, because a node's memory use is proportional to its length.
+/// Maximum number of items in a tree node. There is no minimum: a node's memory shrinks with its length, so underfull nodes need no
+/// merging.
 const MAX_ITEMS: usize = 64;
 
 /// A sorted set with O(1) clones and O(log n) changes.
@@ -109,7 +110,7 @@ impl<T: Ord + Clone> SharedSet<T> {
             children.insert(at + 1, upper);
         } else {
             if items.len() == items.capacity() {
-                // Doubling would waste a third of the memory.
+                // Grow in small steps, because the default doubling would waste a third of the memory.
                 items.reserve_exact(MAX_ITEMS / 8);
             }
             items.insert(items.partition_point(|present| *present < item), item);

@@ -3,7 +3,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::sys::residency::tick_ms;
 
-/// The maximum count. The count is stored in the word's lowest byte, and the timer tick in the other bytes.
+/// The value at which a `TickCount` saturates. Also the mask for the count, which occupies the lowest byte of the `u64`, below the timer
+/// tick.
 const MAX_COUNT: u64 = 0xff;
 
 /// An approximate event counter that resets on every timer tick (1 to 10 ms). Concurrent increments may be lost. On systems without a tick

@@ -4,7 +4,7 @@
 //! Arena ── take ──> Frame ── cut ──> FrameSpace ── advance ──> FrameBytes ── lend ──> Bytes
 //!                                    one writer               never changes again
 //! ```
-//! A frame is cut once, from its start to its end. It returns to the arena when nothing refers to it.
+//! Space within a frame is bump-allocated. The whole frame returns to the arena once nothing refers to it.
 use std::io;
 use std::ops::Range;
 use std::slice;
@@ -23,7 +23,7 @@ const ALIGN: usize = 4096;
 
 /// The address space reserved for the RAM cache, divided into 2 MiB frames. Physical memory is allocated only when a frame is handed out.
 ///
-/// Invariant: the index of a slot belongs to at most one [`Frame`], or is in one list of `free`.
+/// Invariant: each slot (a frame's place in the arena) is either owned by a single [`Frame`] or listed once in `free`, never both.
 #[derive(Debug)]
 pub(crate) struct Arena {
     map: ReservedAddresses,
@@ -65,7 +65,7 @@ struct Loan(Arc<Frame>);
 
 /// An exclusively owned, append-only buffer within a [`Frame`].
 ///
-/// Invariant: nothing else refers to the bytes of `unfilled`, whose start never moves back.
+/// Invariant: no other value refers to the bytes in `unfilled`, and `unfilled.start` never decreases.
 #[derive(Debug)]
 pub(crate) struct FrameSpace {
     loan: Loan,
@@ -127,7 +127,8 @@ impl Arena {
         let index = free.with_pages.pop().or_else(|| free.without_pages.pop())?;
         free.in_use += 1;
         drop(free);
-        // Not earlier, because the system then mostly gives the same page back, which a virtual machine need not ask its host for.
+        // Replace pages that a socket may still refer to. Releasing them just before repopulating usually gets the same page back from the
+        // OS, so a virtual machine need not request memory from its host.
         let is_spliced = self.slots[index].is_spliced.load(Ordering::Relaxed);
         if is_spliced && !self.release(index) {
             return None;
@@ -196,7 +197,8 @@ impl Arena {
         self.start + index * FRAME_BYTES
     }
 
-    /// The slot in which a slice lies, and its range there. Compares addresses only.
+    /// Returns the slot of the frame that contains `slice`, and the slice's byte range within that frame. Compares addresses without
+    /// reading the bytes.
     fn locate(&self, slice: &[u8]) -> Option<(&Slot, Range<usize>)> {
         let offset = slice.as_ptr().addr().checked_sub(self.map.as_ptr().addr() + self.start)?;
         let range = offset % FRAME_BYTES..offset % FRAME_BYTES + slice.len();
@@ -213,14 +215,16 @@ impl Arena {
     /// slice is not in a frame.
     #[cfg(all(target_os = "linux", not(straightway_fallback)))]
     pub(super) fn note_spliced(&self, slice: &[u8]) -> bool {
-        // The slice holds its frame, whose return through `free` publishes this.
+        // A relaxed store suffices. The slice keeps its frame alive, and dropping the frame later locks `free`, which publishes the flag to
+        // the slot's next user.
         self.locate(slice).map(|(slot, _)| slot.is_spliced.store(true, Ordering::Relaxed)).is_some()
     }
 
     /// Returns the frame range that `bytes` points to, or `None` if `bytes` is outside the arena. Unlike `bytes`, the result does not count
     /// as a reader of the frame.
     ///
-    /// The range is already written, because only [`FrameBytes::lend`] creates [`Bytes`] that point into a frame.
+    /// The range is safe to read, because only [`FrameBytes::lend`] creates [`Bytes`] that point into a frame, and it exposes only written
+    /// bytes.
     pub(crate) fn adopt(&self, bytes: &Bytes) -> Option<FrameBytes> {
         let (slot, range) = self.locate(bytes)?;
         Some(FrameBytes { frame: slot.frame.lock().upgrade()?, range })
@@ -327,8 +331,8 @@ impl FrameBytes {
         })
     }
 
-    /// Extends this range to include `bytes`, if `bytes` directly follows it in the same frame. Returns whether the range was extended. The
-    /// added range is already written, because only [`Self::lend`] creates [`Bytes`] that point into a frame.
+    /// Extends this range to include `bytes`, if `bytes` directly follows it in the same frame. Returns whether it did. This cannot expose
+    /// unwritten memory, because all [`Bytes`] in a frame come from [`Self::lend`], which covers only written data.
     pub(crate) fn extend(&mut self, bytes: &Bytes) -> bool {
         let follows = bytes.as_ptr() == self.frame.pointer(self.range.end)
             && self.range.end + bytes.len() <= FRAME_BYTES;

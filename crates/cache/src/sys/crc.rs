@@ -1,8 +1,8 @@
-//! CRC-32C of a whole chunk, for x86 processors that multiply without carries in 256 bits but not in 512.
+//! CRC-32C of a 64 KiB chunk, for x86 CPUs that have 256-bit but not 512-bit carry-less multiplication.
 //!
-//! `crc-fast` uses only 128 bits there, and takes twice as long. Here, multiplications fold one half of the chunk while the `crc32`
-//! instruction, which runs on another port, takes the other half in four streams. The method is that of Intel's "Fast CRC Computation
-//! for Generic Polynomials Using PCLMULQDQ Instruction".
+//! On these CPUs, `crc-fast` uses only 128-bit registers and takes twice as long. This code folds one half of the chunk by multiplication.
+//! Meanwhile the `crc32` instruction, which uses another execution port, processes the other half in four streams. The method follows
+//! Intel's "Fast CRC Computation for Generic Polynomials Using PCLMULQDQ Instruction".
 use std::arch::x86_64::{
     __m256i, _mm_clmulepi64_si128, _mm_crc32_u64, _mm_cvtsi64_si128, _mm_cvtsi128_si64,
     _mm256_clmulepi64_epi128, _mm256_extract_epi64, _mm256_set_epi64x, _mm256_setzero_si256,

@@ -1,4 +1,4 @@
-//! Sends the pages of frames to a socket by reference: `vmsplice` puts them into a pipe, and `splice` moves them on.
+//! Sends RAM cache pages to a socket without copying. `vmsplice` puts them into a pipe, and `splice` moves them to the socket.
 use std::fs::File;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

@@ -14,14 +14,14 @@ pub(crate) struct ZeroedWords {
 impl ZeroedWords {
     /// Allocates `words` zeroed 64-bit words. Aborts the process if the allocation fails.
     pub(crate) fn new(words: usize) -> Self {
-        // Without a reservation of swap, because the system would refuse a limit above its memory, however little is used.
+        // Do not reserve swap. Otherwise the OS would refuse a mapping larger than its memory, even if little of it is ever used.
         let mapped =
             MmapOptions::new().len(words * size_of::<AtomicU64>()).no_reserve_swap().map_anon();
         let Ok(memory) = mapped else {
             let layout = std::alloc::Layout::array::<AtomicU64>(words);
             std::alloc::handle_alloc_error(layout.unwrap_or(std::alloc::Layout::new::<u64>()));
         };
-        // A huge page would make 2 MiB resident at the first write.
+        // Avoid huge pages, which would make 2 MiB resident at the first write.
         super::huge_pages::avoid(&memory);
         Self { memory }
     }

@@ -1,10 +1,9 @@
 //! The index: a hash table from a key's hash to the location of its extent. It grows while readers use it without a
 //! lock.
 //!
-//! A bucket has 64 bytes and four entries. An entry lies in one of two buckets. If both are full, entries move to their
-//! other bucket to make room, and the table grows before that becomes slow. It is one array in reserved memory, which
-//! becomes resident as the table grows. `shape.rs` computes the buckets of a hash at each size, `room.rs` moves entries
-//! and empties buckets.
+//! This is a cuckoo hash table with 64-byte buckets of four entries. Each entry has two candidate buckets. If both are full, existing
+//! entries move to their alternative buckets, and the table grows before that becomes slow. The buckets form one array in reserved memory,
+//! which becomes resident as the table grows. `shape.rs` maps hashes to buckets at each size, and `room.rs` moves entries.
 //!
 //! **Why a reader never misses an entry that moves.** The entry is first written to its new slot, then `vacated` is
 //! incremented, then the old slot is cleared. A reader that read the new slot too early and the old one too late sees
@@ -15,9 +14,8 @@
 //! twice, it was cleared in between, and the count shows that. (Two keys with the same 64-bit hash can still be
 //! confused, so every reader also compares the key in the extent.)
 //!
-//! Entries are inserted, moved and removed under one lock. Marks of use are set without it, by compare-and-swap.
-//! Readers wait only while the table is rebuilt. That happens if entries arrive in the order of their hashes, as they
-//! do at a start.
+//! Entries are inserted, moved and removed under one lock. Use counters are updated without it, by compare-and-swap. Readers wait only
+//! while the table is rebuilt, which happens if entries are inserted in hash order, as they are at startup.
 mod room;
 mod search;
 mod shape;
@@ -61,7 +59,7 @@ pub(crate) struct IndexTable {
     words: ZeroedWords,
     /// The number of buckets that the memory limit allows.
     max_buckets: u64,
-    /// The current [`TableShape`], encoded as one word.
+    /// The table's current size and resize progress: a [`TableShape`] encoded as one word.
     shape: AtomicU64,
     /// A seqlock-style counter that tells readers to retry. It increases by 2 whenever a slot is cleared, and is odd while readers must
     /// wait.
@@ -118,7 +116,8 @@ impl IndexTable {
                 continue;
             }
             let found = self.locate(hash).map(|(_, location)| location);
-            // All loads above have acquire ordering, so this one cannot happen before them.
+            // Retry if a slot was cleared during the lookup. The loads above have acquire ordering, so this check cannot be reordered
+            // before them.
             if self.vacated.load(Ordering::Acquire) == vacated {
                 return found;
             }
@@ -133,7 +132,7 @@ impl IndexTable {
     ) -> Result<Option<Location>, IndexFull> {
         let mut search = self.writing.lock();
         if let Some((slot, _)) = self.locate(hash) {
-            // There is no moment at which the key is missing.
+            // Swap the location atomically, so that readers never find the key missing.
             let was = self.location(slot).swap(location.get(), Ordering::AcqRel);
             let was = Location::from_raw(was);
             self.update_counters(was, Some(location));
@@ -203,7 +202,7 @@ impl IndexTable {
         self.shape().buckets() * BUCKET_BYTES + size_of::<Self>() as u64
     }
 
-    /// Number of shards. Each is a range of hashes.
+    /// Returns the number of shards: the hash ranges into which the table is divided, so that it can be copied one piece at a time.
     #[allow(
         clippy::unused_self,
         reason = "callers must not rely on all tables having the same number"
@@ -232,7 +231,7 @@ impl IndexTable {
     fn update_use_count(&self, hash: u64, location: Location, change: impl Fn(u64) -> Option<u64>) {
         let Some((slot, now)) = self.locate(hash) else { return };
         if let Some(freq) = change(now.freq()).filter(|_| now.is_same_extent(location)) {
-            // If another change or a move came first, the mark is not worth another attempt.
+            // Do not retry if a concurrent change or move wins the race, because losing one use-counter update does little harm.
             let marked = now.with_freq(freq).get();
             let _lost = self.location(slot).compare_exchange(
                 now.get(),
@@ -240,7 +239,7 @@ impl IndexTable {
                 Ordering::AcqRel,
                 Ordering::Relaxed,
             );
-            // Loaded first, because every lookup reads this cache line.
+            // Store only if the flag is unset, to avoid invalidating a cache line that every lookup reads.
             if !self.marks_changed.load(Ordering::Relaxed) {
                 self.marks_changed.store(true, Ordering::Relaxed);
             }
@@ -248,7 +247,7 @@ impl IndexTable {
     }
 
     fn update_counters(&self, was: Option<Location>, now: Option<Location>) {
-        // Under the lock: nothing else changes the counters.
+        // A separate load and store is safe, because the caller holds the write lock.
         let change = |counter: &AtomicU64, was: bool, now: bool| {
             let count = counter.load(Ordering::Relaxed);
             counter.store(count + u64::from(now) - u64::from(was), Ordering::Relaxed);
@@ -268,7 +267,7 @@ impl IndexTable {
     /// that case.
     fn locate(&self, hash: u64) -> Option<(Slot, Location)> {
         let buckets = self.shape().buckets_of(hash);
-        // Both cache lines are loaded at the same time, not the second one after a look at the first.
+        // Prefetch the second bucket, so that both buckets' cache lines load in parallel.
         let _early = self.bucket(buckets[1])[0].load(Ordering::Relaxed);
         buckets.into_iter().find_map(|bucket| {
             let (hashes, locations) = self.bucket(bucket).split_at(SLOTS_PER_BUCKET);
@@ -297,7 +296,7 @@ impl IndexTable {
 
     /// Clears a slot whose entry was moved or is removed.
     fn vacate(&self, slot: Slot) -> Option<Location> {
-        // A reader that sees the slot empty sees the count as well.
+        // Increment `vacated` first, so that a reader that sees the empty slot also sees the new count and retries.
         self.count_vacated(2);
         Location::from_raw(self.location(slot).swap(0, Ordering::AcqRel))
     }
@@ -312,7 +311,7 @@ impl IndexTable {
     }
 
     fn count_vacated(&self, by: u64) {
-        // Under the lock: nothing else changes it.
+        // A separate load and store is safe, because the caller holds the write lock.
         let vacated = self.vacated.load(Ordering::Relaxed);
         self.vacated.store(vacated.wrapping_add(by), Ordering::Release);
     }

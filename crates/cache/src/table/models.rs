@@ -60,7 +60,7 @@ fn a_move_hides_nothing() {
 #[test]
 fn a_growth_hides_nothing() {
     loom::model(|| {
-        // The last point of the line: in the last bucket at any size.
+        // This hash maps to the last bucket at every table size, so growing the table moves it.
         let moving = u64::MAX << 32;
         let staying = hash(1, 1, 0);
         let table = table([moving, staying]);

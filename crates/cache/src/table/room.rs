@@ -1,4 +1,5 @@
-//! Makes room: moves entries to their other bucket, and grows the table. All of it happens under the table's lock.
+//! Frees slots in the index's cuckoo hash table, by moving entries to their alternative buckets or growing the table. Runs under the write
+//! lock.
 use super::search::{ReachedBucket, SlotSearch};
 use super::shape::{GrowthStep, TableShape};
 use super::{IndexTable, SLOTS_PER_BUCKET, Slot, slots_of};

@@ -1,13 +1,13 @@
 //! Computes the two buckets of a hash, also while the table grows.
 //!
-//! A hash stands for two positions on a line of 2³² points, which the buckets divide evenly. The first one is the
-//! beginning of the hash, so that a shard (the hashes that begin alike) has a part of the line. The second one lies in
-//! the part of one of four other shards: few enough that a shard can be copied without a look at the whole table, and
-//! enough that no shard is short of room while others have some.
+//! Each hash yields two positions in a range of 2³² values, which the buckets divide evenly. The first position is the hash's upper half,
+//! so each shard (the hashes with the same top bits) covers one section of the range. The second position is in the section of one of four
+//! other shards. Four is few enough to copy a shard without scanning the whole table, and enough that no shard fills up while others have
+//! room.
 //!
-//! The table grows by an eighth: the line is divided anew, and the old buckets are emptied into the new ones from the
-//! last to the first. An entry's new bucket never has a lower number than its old one, so both divisions share the same
-//! memory, and the bucket that is emptied next holds nothing that was moved already.
+//! The table grows by an eighth. The range is divided among the new number of buckets, and the old buckets are migrated from last to first.
+//! An entry's new bucket index is never lower than its old one. So the resize works in place, and the next bucket to migrate never holds an
+//! already migrated entry.
 use std::ops::RangeInclusive;
 
 /// Number of bits in a hash position. Each hash yields two positions in `0..2^32`, which are scaled to the table size to select its two
@@ -18,10 +18,12 @@ pub(super) const SHARDS: u32 = if cfg!(loom) { 4 } else { 256 };
 const SHARD_BITS: u32 = SHARDS.ilog2();
 /// Number of low bits in a 32-bit hash position that give the offset within a shard. The remaining high bits select the shard.
 const SHARD_OFFSET_BITS: u32 = POSITION_BITS - SHARD_BITS;
-/// The possible distances, in shards, between the two candidate buckets of a hash. All exceed 1, so that the two buckets differ. They grow
-/// fourfold, so that a few displacements can reach any shard. (Under loom the buckets may coincide, which only wastes space.)
+/// The possible distances between a hash's two candidate buckets, in shards (equal sections of the table). Each distance exceeds 1, so that
+/// the two buckets always differ. Each is four times the previous one, so that a few cuckoo displacements can reach any shard. Under loom
+/// the buckets may coincide, which only wastes space.
 const ALT_BUCKET_DISTANCES: [u64; 4] = if cfg!(loom) { [1, 2, 3, 1] } else { [3, 12, 48, 192] };
-/// Minimum number of buckets. One per shard would be enough to keep a hash's two buckets distinct, but shards would then fill up easily.
+/// Minimum number of buckets: four per shard (hash range), or one under loom. One per shard would keep a hash's two candidate buckets
+/// distinct, but such small shards would fill up easily.
 const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 
 /// The size of the table and the progress of its growth, which together map hashes to buckets.
@@ -136,8 +138,8 @@ impl LinePart {
         self.shape.bucket_at(start)..=self.shape.bucket_at(next - 1)
     }
 
-    /// Whether a scan of this table section should report the entry `hash`, found in `bucket`. The entry must belong to the wanted shard
-    /// and map to `bucket` within this section. Adjacent sections can share a bucket, and would otherwise both report the entry.
+    /// Whether the entry `hash`, found in `bucket`, belongs to the shard being listed and maps to that bucket through this table section.
+    /// The second condition avoids listing an entry twice when adjacent sections share a bucket.
     pub(super) fn holds(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {

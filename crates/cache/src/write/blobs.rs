@@ -33,8 +33,8 @@ impl WriteSide {
         self.write_blob_in(number, bytes, |len| self.reserve_for_blob(len))
     }
 
-    /// Durably stores one piece of a keep (eviction exemption) record as the internal blob `number`. Blocks. If the cache is full, uses the
-    /// space set aside for eviction, because changing a keep may be the only way to free space.
+    /// Durably stores a piece of a keep (eviction exemption) as the internal blob `number`. Blocks. If the cache is full, this may use the
+    /// spare regions reserved for eviction, because changing a keep may be the only way to free space.
     pub(crate) fn write_keep_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
         let segments = &self.catalog.segments;
         self.write_blob_in(number, bytes, |len| {

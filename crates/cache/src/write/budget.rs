@@ -1,12 +1,11 @@
 //! Limits the space that unfinished bodies take together, so that they cannot fill the cache before any of them ends.
 //!
-//! Their parts cannot be evicted. So a body may write a part only if all of it fits beside the bodies that began
-//! before it. Each of those counts with the bytes that it has written, and with those that it would write at the same
-//! speed until this body ends. So announced lengths refuse a surplus of similar bodies before these evict anything,
-//! but a few long bodies do not keep short ones out. A stalled body, and one of unknown length, count only with the
-//! bytes that they have written.
+//! The parts of an unfinished body cannot be evicted. So an upload may write a part only if its whole body fits alongside the earlier
+//! uploads. Each earlier upload counts with the size that it would reach, at equal speed, by the time this one ends. If too many similar
+//! bodies announce their lengths, the excess is therefore rejected before it evicts anything, yet a few long bodies do not block short
+//! ones. A stalled upload, or one of unknown length, counts only the bytes already written.
 //!
-//! Bodies under a keep have a budget of their own. For the others, the cache is smaller by the space that keeps claim.
+//! Kept (eviction-exempt) bodies have a separate budget. The budget for other bodies excludes the space reserved for kept objects.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,7 +64,8 @@ impl UploadBudget {
         self.fits(len, bodies.values().map(|body| body.projected_len(len, now_ms)), false, kept)
     }
 
-    /// Adds a body that is about to write its first part.
+    /// Registers an upload that is about to write its first part. `announced` is the body's length, if known. `kept` is the number of bytes
+    /// reserved for eviction-exempt objects.
     pub(crate) fn register(
         self: &Arc<Self>,
         announced: Option<u64>,
@@ -82,8 +82,9 @@ impl UploadBudget {
 
     /// Whether an upload of `body_len` bytes fits alongside uploads of the sizes `others`.
     ///
-    /// Together they may use 3/4 of `capacity - kept` (13/16 if `with_slack`), which leaves room for small objects and unreclaimed space.
-    /// The limit is raised if necessary, so that the largest upload fits with 1/32 of that capacity left for the others.
+    /// The usable capacity excludes the `kept` bytes reserved for eviction-exempt objects. All uploads together may use 3/4 of it (13/16 if
+    /// `with_slack`), which leaves room for small objects and unreclaimed space. The limit is never less than the largest upload plus 1/32
+    /// of the usable capacity.
     fn fits(
         &self,
         body_len: u64,
@@ -95,7 +96,7 @@ impl UploadBudget {
         let slack = if with_slack { capacity / 16 } else { 0 };
         let (sum, longest) =
             others.fold((body_len, body_len), |(sum, longest), len| (sum + len, longest.max(len)));
-        // Without keeps, the limit on an object holds for a single body.
+        // Check this body alone only if keeps reduce the capacity. Otherwise the maximum object size already ensures that it fits.
         (kept == 0 || body_len <= capacity)
             && sum <= (capacity / 4 * 3 + slack).max(longest + capacity / 32)
     }
@@ -116,13 +117,14 @@ impl BudgetShare {
         let earlier = bodies.range(..self.number);
         let earlier = earlier.map(|(_, body)| body.projected_len(len - written + bytes, now_ms));
         let others = bodies.iter().filter(|(number, _)| **number != self.number);
-        // With slack, so that a later body gives up first, unless it has stalled.
+        // The second check includes later uploads. It allows slack, so that those hit their limit and abort before this one does, unless
+        // they have stalled.
         let fits = budget.fits(len, earlier, false, self.kept)
             && budget.fits(written, others.map(|(_, body)| body.written()), true, self.kept);
         if fits {
             self.body.written.store(written, Ordering::Relaxed);
         } else if let Some(body) = bodies.get_mut(&self.number) {
-            // At once, or others would give up too before this one is dropped.
+            // Release this upload's budget immediately. Otherwise other uploads would also abort before this share is dropped.
             *body = Arc::default();
         }
         fits

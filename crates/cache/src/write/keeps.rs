@@ -1,7 +1,7 @@
 //! Writes, finds and removes the on-disk records of keeps (eviction exemptions).
 //!
-//! A record lies in the blobs of a numbered slot, and never changes. A new one goes to a free slot and is flushed before the one that it
-//! replaces is removed, so a crash leaves at least one of them. A start finds the records by asking the index for every slot.
+//! Each record is immutable, and is stored as internal blobs in a numbered slot. An update is written to a free slot and flushed before the
+//! old record is removed, so a crash leaves at least one version. At startup, the records are found by looking up every slot in the index.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::{io, panic, thread};
@@ -21,7 +21,8 @@ use crate::write::side::WriteSide;
 const MAX_READERS: usize = 16;
 /// Minimum number of keep records that justifies another reader thread at startup.
 const RECORDS_PER_READER: usize = 256;
-/// The expiry time assigned to a replaced, released or damaged keep record, so that it sorts before all active keeps.
+/// The expiry time assigned to a replaced, released or damaged keep record. It makes the record look long expired, so that the next cleanup
+/// erases it.
 const ENDED_EXPIRY_MS: u64 = 0;
 
 /// The on-disk storage for keeps (eviction exemptions), with one record per numbered slot. All methods block.
@@ -102,7 +103,7 @@ impl KeepRecords {
         let mut next = both.clone();
         let earlier = next.commit(&entry, &catalog.keeps.limits);
         catalog.keeps.limits.check(&next, &before, limit)?;
-        // In force at once, because the space for the record must not come from the objects that it covers.
+        // Activate the keep before writing its record, so that making room for the record cannot evict the objects that the keep protects.
         catalog.keeps.publish(both);
         self.gaps.remove(&slot);
         self.used.insert((ENDED_EXPIRY_MS, slot));
@@ -112,7 +113,7 @@ impl KeepRecords {
             self.note_written(&entry, earlier.as_deref());
         }
         catalog.keeps.publish(if written.is_ok() { next } else { KeepTable::clone(&before) });
-        // After a failure, the next change or start deals with the record that is left.
+        // Ignore a failed cleanup, because the next change or restart handles the leftover record.
         drop(self.clear_unused(writes));
         written
     }
@@ -137,7 +138,7 @@ impl KeepRecords {
         let find = || writes.catalog.keep_table()?.find(name);
         while let Some(entry) = find() {
             let read = read_slot(writes, entry.slot).map(|(keep, _)| Some(keep));
-            // A slot is cleared or reused only after its keep has left the table.
+            // The read is valid if the keep is still in the table, because a slot is cleared or reused only after its keep is removed.
             if find().is_some_and(|now| Arc::ptr_eq(&now, &entry)) {
                 return read.map_err(|source| writes.disk.io_error("reading a keep", source));
             }
@@ -161,7 +162,7 @@ impl KeepRecords {
     /// Durably erases the records of expired, replaced and released keeps (eviction exemptions). Returns the table of active keeps.
     fn clear_unused(&mut self, writes: &WriteSide) -> Result<Arc<KeepTable>, CacheError> {
         let table = writes.catalog.keep_table().unwrap_or_default();
-        // Keeps expire in the order of their ends.
+        // Every record that expires before the earliest active keep is obsolete.
         let unused: Vec<_> = self.used.range(..(table.first_end_ms(), 0)).copied().collect();
         if !unused.is_empty() {
             unused.iter().try_for_each(|(_, slot)| clear_slot(writes, *slot))?;
@@ -184,7 +185,7 @@ fn piece_bytes(writes: &WriteSide) -> usize {
 fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let disk = &writes.disk;
-    // Pieces are left if the first one of an earlier record was damaged.
+    // Clear the slot first. If an earlier record lost its first piece to damage, the slot looks free but still holds the other pieces.
     clear_slot(writes, slot)?;
     let failed = |source: io::Error| {
         source.downcast().unwrap_or_else(|source| disk.io_error("writing a keep", source))
@@ -194,7 +195,7 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
         let number = keep::blob_number(slot, piece);
         writes.write_keep_blob(number, bytes).map_err(failed)?;
         if catalog.index.find(blob_hash(&catalog.secret, number)).is_none() {
-            // The index was full.
+            // The piece was written but not indexed, which means that the index is full.
             return Err(writes.no_space_error(record.len() as u64));
         }
     }

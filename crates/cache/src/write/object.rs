@@ -1,8 +1,9 @@
 //! [`ObjectWriter`] stores objects of any length.
 //!
-//! The first 64 KiB are gathered in memory. A shorter body goes to the packer with the object's description. A longer
-//! one is written in parts ([`crate::write::parts`]), and the packer writes the description, with the only part of a short body
-//! that shares writes. The commit makes the object visible, so a writer that is dropped earlier leaves nothing behind.
+//! The first 64 KiB are buffered in memory. A shorter body goes to the packer (the small-object writer thread) together with its metadata.
+//! A longer body is written in parts ([`crate::write::parts`]), and the packer writes only the metadata. With `share_writes`, the packer
+//! also writes a short single-part body. The object becomes visible only on commit, so a writer that is dropped earlier leaves nothing
+//! behind.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,7 +79,7 @@ pub struct ObjectWriter {
     annex: HeaderAnnex,
     upload: UploadTicket,
     written: u64,
-    /// The chunk being filled.
+    /// The body bytes buffered since the last complete 64 KiB chunk.
     tail: BodyTail,
     /// A large buffer that collects several 64 KiB chunks of a long body. While this buffer is in use, `tail` is a view of its unfinished
     /// last chunk.
@@ -200,7 +201,7 @@ impl ObjectWriter {
                 tail if tail.is_empty() => {
                     self.writes.disk.short_buffer(self.chunk_len(rest.len()))?
                 }
-                // The bytes so far are shared or fill a smaller tier: go on in a whole chunk.
+                // The tail is read-only or its small buffer is full, so copy it into a buffer of a full chunk's size and continue there.
                 tail => {
                     let mut larger = self.writes.disk.short_buffer(CHUNK_BYTES)?;
                     larger.fill_from(&tail, Reason::Ingest);
@@ -266,7 +267,7 @@ impl ObjectWriter {
         }
         let meta = self.take_meta(digest);
         let (current, replaces) = self.check_precondition().await?;
-        // Boxed, because a short body would otherwise carry the state of a long one while it waits.
+        // Box the futures for large bodies, so that their state does not enlarge the future of every small store.
         let (body, claim, part) = match self.large.take() {
             None => (self.tail.into_bytes(), None, None),
             Some(large) if self.shares_writes => {
@@ -395,14 +396,15 @@ impl ObjectWriter {
     /// an unexpired object will be replaced.
     async fn check_precondition(&self) -> Result<(ExpectedExtent, bool), CacheError> {
         let seen = self.writes.catalog.index.find(self.hash);
-        // Boxed, because most keys are new.
+        // Box the lookup to keep this future small. It rarely runs, because most keys are new.
         let found = if seen.is_some() {
             Box::pin(self.writes.reads.peek(&self.key)).await
         } else {
             Ok(None)
         };
         let live = match found {
-            // A kept object that cannot be read now.
+            // An I/O error means that the existing object is kept (exempt from eviction) but currently unreadable. An unconditional store
+            // can still replace it.
             Err(CacheError::Io { .. }) if self.options.expect == Expect::Any => {
                 return Ok((ExpectedExtent::Any, true));
             }

@@ -1,7 +1,7 @@
 //! The packer: one thread that writes small objects together, so that they share blocks.
 //!
-//! The last block of a pack is written again when the next objects share it. That is safe for readers, because each
-//! write has the same bytes for the earlier objects, and writes whole blocks with `O_DIRECT`.
+//! A partly filled last block is rewritten when more objects are appended to it. That is safe for readers, because the earlier objects'
+//! bytes stay the same, and whole blocks are written with `O_DIRECT`.
 
 use std::io;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ const MAX_BATCH_DELAY: Duration = Duration::from_millis(8);
 
 /// A write batch accepts no more objects once it has this many bytes, so that one batch cannot delay the next for long.
 const BATCH_BYTES: usize = 4 << 20;
-/// Base size of the write buffer for small objects. Room for two maximum-size extents is added to this.
+/// Base size in bytes of the buffer in which small objects are batched for writing. The actual buffer has extra room for two maximum-size
+/// small objects with their headers.
 const PACK_BYTES: usize = 256 * 1024;
 
 /// Runs the thread that writes small objects in batches. Returns once [`PackQueue::stop`](super::queue::PackQueue::stop) has been called
@@ -55,7 +56,7 @@ pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
         }
         store_batch(writes, &mut pack, batch);
     }
-    // The sorted keys are closed next, and the committer adds to them.
+    // Wait for pending commits before exiting, because they add to the key index, which shutdown closes next.
     wait_for_commits(writes);
 }
 
@@ -109,7 +110,8 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
 /// Writes the buffered objects to disk, and hands them to the commit thread. That thread replies to the callers while the next batch is
 /// written.
 fn flush_and_submit(writes: &WriteSide, pack: &mut PackBuffer, packed: Vec<QueuedChange>) {
-    // A power failure could otherwise keep the record in the journal and lose the new extent, so that neither version is left.
+    // If a kept object is being replaced, flush the data before committing. Otherwise a power failure could persist the journal entry but
+    // lose the new data, leaving neither version.
     let replaces_kept = std::mem::take(&mut pack.replaces_kept);
     let flush = |()| if replaces_kept { writes.disk.flush().map(drop) } else { Ok(()) };
     match pack.flush(&*writes.disk.device).and_then(flush) {
@@ -227,7 +229,8 @@ impl PackBuffer {
         Ok(())
     }
 
-    /// Repositions the buffer at file offset `offset`, preserving the bytes that precede `offset` in the same block.
+    /// Repositions the buffer at file offset `offset`, preserving the bytes that precede `offset` in the same block. Takes those bytes from
+    /// the buffer if `offset` directly follows its content (`adjacent`), and from disk otherwise.
     fn start_at(&mut self, device: &dyn Device, offset: u64, adjacent: bool) -> io::Result<()> {
         let base = offset / BLOCK_BYTES * BLOCK_BYTES;
         let shared = usize::try_from(offset - base).map_err(io::Error::other)?;

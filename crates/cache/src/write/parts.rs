@@ -3,10 +3,9 @@
 //! Chunks are collected until they fill a part. One call writes the part with its header and checksums, while the
 //! chunks of the next part are collected.
 //!
-//! A part is journaled, copied forward and verified like any other extent. It has a computed key
-//! ([`crate::format::part`]), which no client can use. The object's record names the body, and is journaled after all
-//! parts. After the record is removed, its parts are removed too ([`crate::evict::orphans`]). Before a part is evicted, the record is
-//! removed. So an object is whole or a miss.
+//! A part is journaled, relocated and verified like any other extent. Its key is derived ([`crate::format::part`]), and no client can use
+//! it. The object's metadata record identifies the body, and is journaled after all parts. Removing the record also removes the parts
+//! ([`crate::evict::orphans`]), and evicting a part first removes the record. So a lookup finds either the whole object or nothing.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -137,8 +136,8 @@ impl PartWriter {
         self.write_part_if_full(0).await
     }
 
-    /// Starts writing the next part once enough data is buffered, meaning more than the body's final part could hold. `more` is the number
-    /// of further bytes that the caller is about to add.
+    /// Starts writing a full part if the buffered bytes, plus `more` bytes that the caller is about to add, exceed the maximum size of a
+    /// final part. Smaller amounts stay buffered, because they may turn out to be the final part.
     async fn write_part_if_full(&mut self, more: usize) -> Result<(), CacheError> {
         if self.buffered_bytes_plus(more) <= self.common.divided.max_last_part_bytes() {
             return Ok(());
@@ -165,7 +164,8 @@ impl PartWriter {
         if !share.grow(bytes, now_ms) {
             return Err(writes.no_space_error(len));
         }
-        // A body that has the shared segment to itself needs no second one.
+        // Open a lane (dedicated segments) only if other uploads are interleaving their parts with this one. A lone upload already has the
+        // shared segment to itself.
         let is_mixed = self.parts > 0 && writes.parts_placed.load(Ordering::Relaxed) != self.placed;
         if self.lane.is_none() && is_mixed && divided.part_count(len) >= MIN_LANE_PARTS {
             self.lane = Some(writes.catalog.segments.open_lane(divided.body));
@@ -195,7 +195,8 @@ impl PartWriter {
         if self.parts > 0 || gathered > max_len {
             return Ok((self.finish(last).await?, None));
         }
-        // The pin keeps the reclaimer from taking the part for a written one.
+        // Hold the I/O guard until the claim is finished, so that the eviction thread does not mistake this unwritten part for a written
+        // one.
         let (part, _keep) = self.prepare_last_part(last).await?;
         Ok((self.finish_claim().await?, Some(part)))
     }
@@ -223,7 +224,8 @@ impl PartWriter {
     async fn finish_claim(self) -> Result<BodyClaim, CacheError> {
         let mut claim = self.claim.lock().await.take().ok_or(CacheError::Closed)?;
         let writes = &self.writes;
-        // A full index or a damaged header may have dropped a part since the reclaimer entered it.
+        // Check that the parts that the eviction thread indexed early are still there. A full index or a damaged header may have dropped
+        // one.
         if claim.unpinned().iter().any(|hash| writes.catalog.index.find(*hash).is_none()) {
             return Err(writes.no_space_error(u64::from(claim.divided.part_bytes)));
         }
@@ -256,7 +258,8 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Starts writing a part, and then waits for the previous part's write. This order keeps the device busy.
+    /// Starts writing a part, and then waits for the previous part's write. This order keeps the device busy. `keep` pins the part's disk
+    /// space during the write.
     async fn start_write(&mut self, pending: PendingPart, keep: IoGuard) -> Result<(), CacheError> {
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
         let write = self.writes.disk.io.write(buffers, offset, keep);
@@ -334,7 +337,7 @@ mod tests {
     use crate::device::file::FileAccess;
     use crate::device::{CacheFile, Device};
 
-    /// A file that writes no part before the second one has reached it.
+    /// A test device that blocks the first part's write until the second part's write arrives, to prove that the writes overlap.
     struct Pairing {
         file: CacheFile,
         parts: Mutex<usize>,

@@ -1,4 +1,4 @@
-//! The bounded queue of small objects for the packer.
+//! The bounded queue that feeds the packer, the thread that writes small objects in batches.
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -36,10 +36,11 @@ pub(crate) struct ExtentContent {
     pub(crate) meta: ObjectMeta,
     pub(crate) annex: HeaderAnnex,
     pub(crate) hash: u64,
-    /// The purge sequence number (generation) when the object's upload began. Only later purges apply to the object.
+    /// The value of the cache's purge counter when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
     pub(crate) body: Bytes,
-    /// The unwritten part of a single-part body, to be written in the same batch as the metadata. If this is set, `body` is empty.
+    /// A single-part body that has disk space but is not written yet. It is written in the same batch as the metadata. If this is set,
+    /// `body` is empty.
     pub(crate) part: Option<PendingPart>,
     /// Whether this write only replaces the metadata of a stored object.
     pub(crate) renews: bool,
@@ -59,8 +60,8 @@ pub(crate) struct PackQueue {
     permits: Arc<Semaphore>,
 }
 
-/// Maximum number of small objects waiting to be written or committed. The queue has the same capacity, so sending never blocks. At 64 KiB
-/// each, the objects take at most 16 MiB, or 64 MiB if all carry an unwritten body part.
+/// Maximum number of small objects waiting to be written or committed. It sizes both the semaphore and the queue, so a sender with a permit
+/// never blocks. Queued bodies take at most 16 MiB (64 KiB each), or 64 MiB if each is a batched 256 KiB part.
 const MAX_QUEUED_OBJECTS: usize = 256;
 
 impl PackQueue {
@@ -70,7 +71,8 @@ impl PackQueue {
         (Self { sender, permits: Arc::new(Semaphore::new(MAX_QUEUED_OBJECTS)) }, receiver)
     }
 
-    /// Stores a small object; waits until it is committed.
+    /// Queues a small object for writing, and waits until it is committed. The commit applies only if the key's index entry still matches
+    /// `current`. If `is_urgent`, the writer thread does not wait for a larger batch.
     pub(crate) async fn store(
         &self,
         content: Box<ExtentContent>,

@@ -1,4 +1,4 @@
-//! [`WriteSide`], what writers share, and how they get space.
+//! [`WriteSide`], the state shared by all writers, with the methods that reserve disk space.
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -94,7 +94,8 @@ impl WriteSide {
         Err(self.no_space_error(len))
     }
 
-    /// Selects the upload budget for a body. Also returns how many bytes of that budget are reserved by keeps (eviction exemptions).
+    /// Selects the upload budget for a body, depending on whether the body is exempt from eviction (`is_kept`). Also returns how many bytes
+    /// of that budget are unavailable, because they are reserved for exempt objects.
     pub(super) fn budget_for(&self, is_kept: bool) -> (&Arc<UploadBudget>, u64) {
         if is_kept { (&self.kept_budget, 0) } else { (&self.budget, self.catalog.kept_bytes()) }
     }

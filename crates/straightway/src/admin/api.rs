@@ -214,7 +214,7 @@ fn answer_readiness(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
     if node.lacks_share.load(Ordering::Relaxed) {
         return Err(Problem::busy("the node is copying its share of the kept files"));
     }
-    // One of several disks costs only its share.
+    // A lost cache file makes the node unready only if it has a single disk. With several disks, only that disk's objects are affected.
     let disks = node.storage.disk_reports();
     match cache_watch::loss_message(cache_watch::presence(&disks)).filter(|_| disks.len() == 1) {
         Some(loss) => Err(Problem::busy(loss)),

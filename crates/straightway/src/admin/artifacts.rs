@@ -49,7 +49,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     let mut search = String::new();
     let mut limit = DEFAULT_LIMIT;
     let mut has_files = false;
-    // As in the live requests, only an admin learns who the clients are.
+    // Only admins may see client identities, as in the live request feed.
     let shows_clients = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     for parameter in parameters(query) {
         match parameter? {
@@ -73,7 +73,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         return Ok(ArtifactList::default());
     }
     let name = match name {
-        // A list may show all commits that begin alike.
+        // Expand an abbreviated revision, except for model hubs, where the list may show every commit with that prefix.
         Some(name) if !name.kind.is_hub() => Some(node.artifacts.with_whole_revision(&name).await?),
         other => other,
     };

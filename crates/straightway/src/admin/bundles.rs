@@ -1,5 +1,5 @@
-//! `/api/import` receives a bundle, whose entries must be in export order, and responds once all of it is stored. `/api/export` sends a
-//! bundle.
+//! Imports and exports bundles (tar files of artifacts). `/api/import` needs the entries in export order, and responds once all are stored.
+//! `/api/export` streams a bundle.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,12 +49,13 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits concurrent imports and exports, because each may hold the manifests of a bundle in memory.
 static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 
-/// Maximum size of an export request. It is large because the request may list every file of earlier bundles.
+/// Maximum size in bytes of an export request. It is large because an incremental export may list every file that earlier bundles already
+/// contain.
 const MAX_REQUEST_BYTES: usize = 96 << 20;
 /// Maximum number of artifact versions listed in a message to the user.
 const MAX_LISTED_VERSIONS: usize = 50;
-/// Maximum number of warning headers in an export response. Together with the headers that name omitted artifacts, they must stay below the
-/// clients' limit of 100 headers.
+/// Maximum number of warning headers in an export response. Clients accept at most 100 headers, and the response also needs one for each
+/// omitted artifact that it names.
 const MAX_WARNINGS: usize = 30;
 const NOT_KEPT_WARNING: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
 
@@ -188,7 +189,7 @@ async fn store(
         None => Ok(BTreeSet::new()),
     };
     let loss = eviction_warning(&evicted).inspect(|text| tracing::warn!("{text}"));
-    // An import that fails has taken room too.
+    // Add the eviction warning to an error too, because even a failed import may have evicted other artifacts.
     let (report, kept) = stored.map_err(Problem::from).map_err(|problem| match &loss {
         Some(loss) => problem.append_detail(loss),
         None => problem,

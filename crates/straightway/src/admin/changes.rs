@@ -19,7 +19,7 @@ pub(super) async fn answer(
     headers: &HeaderMap,
     query: &str,
 ) -> Result<ChangeList, Problem> {
-    // As in the list of artifacts, only an admin learns who the clients are.
+    // Only admins may see client identities, as in `/api/artifacts`.
     let shows_clients = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     let mut request =
         HistoryRequest { limit: DEFAULT_LIMIT, shows_clients, ..HistoryRequest::default() };

@@ -1,7 +1,7 @@
-//! `/api/cluster`: the members, the leader and the progress of each member. By POST: tickets and changes of membership.
+//! `/api/cluster`: GET reports the members, their progress and the leader. POST issues join tickets and changes the membership.
 //!
-//! `GET /api/cluster`; `POST /api/cluster/ticket` `{"lifetime_s": 900, "role": "voter"}`, `/add`, `/remove` and `/transfer`
-//! `{"id": 3}`. A node that is in no cluster answers 404 to the latter, and `{"members": []}` to the former.
+//! `POST /api/cluster/ticket` takes `{"lifetime_s": 900, "role": "voter"}`, and `/add`, `/remove` and `/transfer` take `{"id": 3}`. A node
+//! outside a cluster answers these with 404, and `GET /api/cluster` with `{"members": []}`.
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ macro_rules! files {
 const FILES: &[(&str, &str, &str)] = files! {
     HTML: "index.html";
     STYLE: "dashboard.css" "views.css" "uplot/uPlot.min.css";
-    // The frame of the page, and what all views use.
+    // The page shell, and helpers shared by all views.
     SCRIPT: "dashboard.js" "address.js" "api.js" "dom.js" "feed.js" "format.js" "poll.js" "results.js" "verdict.js";
     // The overview.
     SCRIPT: "overview.js" "figures.js" "routes.js" "reasons.js" "hottest.js" "connect.js" "charts.js" "chart.js" "uplot/uPlot.iife.min.js";
@@ -45,7 +45,7 @@ pub(super) fn file(path: &str) -> Option<Response<AnswerBody>> {
     let mut response = Response::new(full_body(Bytes::from_static(text.as_bytes())));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    // Not cached, because the next version of the program may have other files.
+    // Stop browsers from reusing a cached copy, because an upgrade of the program may change these files.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(DASHBOARD_CSP));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));

@@ -6,7 +6,7 @@ use tokio::task::spawn_blocking;
 
 use crate::state::NodeState;
 
-/// The folder counts as full below this free space, which lasts for four segments of the Raft log.
+/// The data folder counts as full when fewer bytes than this are free. This is enough for four Raft log segments.
 const MIN_FREE_BYTES: u64 = 32 << 20;
 
 /// The message for a full data folder, with its effects and the remedy.
@@ -29,7 +29,7 @@ pub(super) async fn check_space(node: &NodeState) {
         }
     };
     let free_bytes = mount.f_bavail.saturating_mul(mount.f_frsize);
-    // Some file systems report no size at all.
+    // Ignore file systems that report a total size of zero, which would otherwise always look full.
     let is_full = mount.f_blocks > 0 && free_bytes < MIN_FREE_BYTES;
     match (node.is_data_folder_full.swap(is_full, Ordering::Relaxed), is_full) {
         (false, true) => tracing::warn!(%path, free_bytes, "{FULL_MESSAGE}"),

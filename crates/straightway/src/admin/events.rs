@@ -1,8 +1,8 @@
 //! `/events`: the live feed, as a WebSocket (RFC 6455) or as server-sent events for clients that cannot upgrade.
 //!
-//! The query selects events: `kind`, `prefix`, `tag`, `from` (an offset), `epoch`, `on_lag`. A WebSocket is handed over to the
-//! feed's thread. A stream of server-sent events reads the ring itself. With `requests=true`, both come from the feed of
-//! requests, and `prefix`, `status` and `result` select them.
+//! The query selects events with `kind`, `prefix`, `tag`, `from` (an offset), `epoch` and `on_lag`. A WebSocket is handed to the feed's
+//! thread, while a stream of server-sent events reads the feed's ring buffer directly. With `requests=true`, either transport carries the
+//! node's HTTP requests instead, filtered by `prefix`, `status` and `result`.
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ pub(super) fn answer(
     Err(Problem::upgrade_required("websocket", detail))
 }
 
-/// The feed that a client has asked for.
+/// The feed that a client subscribes to: the filtered feed of HTTP requests if `requests` is set, or else the node's main event feed.
 struct Source {
     node: Arc<NodeState>,
     requests: Option<(Arc<Feed>, RequestFilter)>,
@@ -186,8 +186,8 @@ fn upgrade(
     let offers = header_items(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter(|offer| !offer.starts_with(BEARER_SUBPROTOCOL));
     let agreed = source.negotiate(offers)?;
-    // A browser that offers subprotocols closes the connection unless the answer selects one of them, even if the only one is the
-    // token.
+    // If the client offered only its token as a subprotocol, echo that back. A browser closes the connection unless the response selects
+    // one of its offers.
     let subprotocol = agreed.subprotocol.map(HeaderValue::from_static).or_else(|| {
         let token = header_items(headers, &SEC_WEBSOCKET_PROTOCOL).next()?;
         let mut value = HeaderValue::from_str(token).ok()?;
@@ -220,7 +220,7 @@ fn upgrade(
     if let Some(deflate) = deflate {
         answer.insert(SEC_WEBSOCKET_EXTENSIONS, HeaderValue::from_static(deflate));
     }
-    // JSON connections have no greeting that contains the position.
+    // Send the starting feed position in a header, because JSON connections get no greeting message that would carry it.
     let place = format!("{}-{}", source.feed().epoch(), reserved.start_offset().saturating_sub(1));
     if let Ok(place) = HeaderValue::try_from(place) {
         answer.insert(LAST_EVENT_ID, place);
@@ -273,9 +273,9 @@ fn start_event_stream(
         None => wanted.from.map(|from| (wanted.epoch, from)),
     };
     let (cursor, why) = match resume {
-        // The position is from another run of the node: report a gap, then send all kept events.
+        // The client's position is from another run of the node, so report a gap and then send all buffered events.
         Some((Some(epoch), _)) if epoch != feed.epoch() => (0, GapReason::Restarted),
-        // The same holds for a future offset.
+        // Treat an offset beyond the newest event as coming from another run too.
         Some((_, from)) if from > feed.head() => (0, GapReason::Restarted),
         Some((_, from)) => (from, GapReason::Expired),
         None if source.requests.is_some() => (feed.head(), GapReason::Lagging),
@@ -313,7 +313,7 @@ struct Reading {
     source: Source,
     filter: Filter,
     cursor: u64,
-    /// The reason to give the client the next time that it has missed events.
+    /// The reason to report in the next `gap` event, which tells the client that it has missed events.
     why: GapReason,
     stats_seen: u64,
     /// The last position that was sent to the client.
@@ -329,7 +329,7 @@ impl Reading {
     /// Waits for the next body chunk. Returns `None` if the node is stopping or the client's token was revoked.
     async fn next(&mut self) -> Option<Bytes> {
         let heartbeat = self.source.feed().limits().heartbeat;
-        // The connection asks for the next piece once it has room, so the client is reading.
+        // Mark the connection as active. It polls for another chunk only when it has room to send, so the client must be reading.
         self.pulse.beat();
         loop {
             self.head.borrow_and_update();
@@ -342,7 +342,8 @@ impl Reading {
             if !piece.is_empty() {
                 return Some(piece);
             }
-            // An id without data triggers no event in the browser, but the client resumes from it.
+            // With no events to send, announce the position as an `id` without data. That fires no event in a browser, but lets the client
+            // resume from there.
             let place = self.cursor.saturating_sub(1);
             if self.sent_position.is_none() {
                 return Some(self.announce_position(place));
@@ -399,7 +400,7 @@ impl Reading {
             && batch.slots.len() < MAX_EVENTS_PER_CHUNK
             && let Some(slot) = feed.newer_stats(&mut self.stats_seen)
         {
-            // No id, because clients do not resume from statistics.
+            // Statistics events have no `id`, because they are not positions from which a client can resume.
             out.put_slice(b"event: stats\ndata: ");
             out.put_slice(&slot.text(feed.encoder()));
             out.put_slice(b"\n\n");

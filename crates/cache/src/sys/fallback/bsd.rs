@@ -1,8 +1,8 @@
-//! `sendfile` as FreeBSD and macOS have it: other arguments than Linux, the same purpose. **Untested**: written from the
-//! man pages, for lack of such a machine.
+//! `sendfile` for FreeBSD and macOS, whose arguments differ from Linux's. **Untested**: written from the man pages, because no such machine
+//! was available.
 //!
-//! Both send from an offset, take a length, and report the number of sent bytes through a pointer, even when the call fails with EAGAIN.
-//! That number is then the result, and "would block" is returned only if it is zero.
+//! Both systems take an offset and a length, and report the bytes sent through a pointer, even when the call fails with `EAGAIN`. The
+//! wrapper returns that count, and reports `WouldBlock` only if it is zero.
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -11,7 +11,7 @@ use crate::zero_copy::FileRange;
 
 /// Sends part of a file to a socket; may send less than asked.
 pub(crate) fn sendfile(socket: BorrowedFd<'_>, file: &File, range: FileRange) -> io::Result<usize> {
-    // A length of 0 would mean the rest of the file.
+    // Return early, because `sendfile` treats a length of 0 as "send the rest of the file".
     if range.len == 0 {
         return Ok(0);
     }

@@ -1,5 +1,5 @@
-//! Replaces `linux` on other systems. Advice does nothing, and all other calls fail as they do on a Linux that forbids them, so the
-//! cache takes the same paths as there. A type that holds [`Infallible`] cannot be made.
+//! Stubs that replace the `linux` module on other systems. Hints do nothing. Other calls fail as if Linux had refused them, so the cache
+//! uses its usual fallbacks. Types that hold [`Infallible`] are never constructed.
 #![allow(
     clippy::unnecessary_wraps,
     clippy::unused_self,

@@ -1,4 +1,4 @@
-//! There is no io_uring, so its backend does not start.
+//! Stubs for systems without io_uring. Creating a ring fails, so the io_uring backend never starts.
 use std::convert::Infallible;
 use std::fs::File;
 use std::io;

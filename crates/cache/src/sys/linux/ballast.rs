@@ -25,14 +25,14 @@ impl Ballast {
     pub(crate) fn new(bytes: usize) -> io::Result<Self> {
         let len = bytes.next_multiple_of(PIECE_BYTES);
         let mapping = MmapRaw::from(MmapOptions::new().len(len + PIECE_BYTES).map_anon()?);
-        // Small pages work too, but are slower.
+        // Ignore a refusal of huge pages, because small pages also work, only more slowly.
         let _refused = mapping.advise(super::huge_pages::advice_for(PIECE_BYTES));
         let start = mapping.as_ptr().addr().wrapping_neg() % PIECE_BYTES;
         Ok(Self { mapping, start, len, states: vec![0; len / page_bytes()].into() })
     }
 
-    /// Frees and reallocates the dummy pages, so that they count as recently used and the kernel reclaims old page cache first. Works in 2
-    /// MiB steps, so that a kernel that is short of memory can reclaim earlier steps to supply later ones.
+    /// Frees and reallocates the dummy pages, so that they count as recently used and the kernel reclaims old page cache first. Each 2 MiB
+    /// piece is marked reclaimable before the next is allocated, so that a kernel that is short of memory can reuse it.
     pub(crate) fn renew(&mut self) -> io::Result<()> {
         self.advise(0, self.len, libc::MADV_DONTNEED)?;
         for piece in (0..self.len).step_by(PIECE_BYTES) {

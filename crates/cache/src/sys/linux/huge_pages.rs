@@ -51,8 +51,9 @@ pub(crate) fn avoid(map: &MmapMut) {
     let _refused = map.advise(Advice::NoHugePage);
 }
 
-/// Re-enables huge pages if [`only_where_advised`] disabled them entirely. Without them, each 2 MiB frame of the RAM cache costs 512 page
-/// faults. As a side effect, the heap can get huge pages too.
+/// Re-enables huge pages if [`only_where_advised`] disabled them entirely, unless a huge page is larger than the allocation unit
+/// `piece_bytes`. Without huge pages, each 2 MiB frame of the RAM cache costs 512 page faults. As a side effect, the heap can get huge
+/// pages too.
 pub(crate) fn allow_advised(piece_bytes: usize) {
     if advice_for(piece_bytes) == Advice::HugePage
         && IS_BANNED.swap(false, Ordering::Relaxed)
@@ -85,7 +86,7 @@ fn disable(is_disabled: bool, flags: libc::c_ulong) -> io::Result<()> {
 mod tests {
     use straightway_buffer::{HugePages, MappedBuffer};
 
-    /// Whether the system may put this memory into huge pages. `None`: it does not say.
+    /// Whether `memory` is eligible for transparent huge pages, or `None` if `/proc/self/smaps` does not say.
     fn is_eligible(memory: &[u8]) -> Option<bool> {
         let all = std::fs::read_to_string("/proc/self/smaps").ok()?;
         let holds_it = |line: &str| {

@@ -25,12 +25,12 @@ impl Mapping {
 
     /// Reads one huge page's worth of `file`, starting at `offset`, into the page cache as a single large folio. Blocks.
     ///
-    /// Linux 5.18 and later do that if the file system has large folios, a huge page is free, and none of the bytes is in memory yet.
-    /// Otherwise they read small pages. Older ones read the first page alone, or fail.
+    /// Linux 5.18 and later create the folio if the file system supports large folios, a huge page is free, and none of the range is cached
+    /// yet. Otherwise they read small pages. Older kernels read only the first page, or fail.
     pub(crate) fn read_folio(file: &File, offset: u64) -> io::Result<()> {
         // SAFETY: as in `new`. No slice of this mapping is made.
         let map = unsafe { MmapOptions::new().offset(offset).len(table_span()).map(file)? };
-        // Without this, the next huge page is read too.
+        // Disable read-ahead, which would also read the next huge page.
         map.advise(Advice::Random)?;
         map.advise(Advice::HugePage)?;
         map.advise_range(Advice::PopulateRead, 0, 1)
@@ -50,14 +50,15 @@ impl Mapping {
         let mapped =
             unsafe { rustix::mm::mmap(at, old.len(), ProtFlags::READ, flags, file, start as u64) };
         if mapped.is_err() && self.is_resident(start, old.len()).is_none() {
-            // Older kernels may unmap the range and then fail. Other memory could take the hole, and would be sent to clients.
+            // Abort, because a failed `mmap` on an older kernel may leave the range unmapped. Unrelated memory could then be mapped there
+            // and sent to clients.
             tracing::error!(
                 "a part of the cache file could not be mapped again; restart with more memory"
             );
             std::process::abort();
         }
         mapped?;
-        // With equal advice, the system merges the new part with the rest of the mapping.
+        // Restore the original advice, so that the kernel merges the remapped range with the rest of the mapping.
         self.map.advise_range(self.advice, start, old.len())
     }
 
@@ -69,7 +70,7 @@ impl Mapping {
     /// Waits until a range is in memory and maps its pages. Blocks. Pages that cannot be read stay unmapped.
     pub(crate) fn populate(&self, start: usize, len: usize) {
         match self.map.advise_range(Advice::PopulateRead, start, len) {
-            // Before Linux 5.14.
+            // Linux before 5.14 lacks `MADV_POPULATE_READ`, so fall back to `touch`.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
             _ => return,
         }
@@ -110,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    /// KiB of the mapping that the system considers used.
+    /// Returns how many KiB of the mapping the kernel marks as recently accessed (`Referenced` in `/proc/self/smaps`).
     fn used_kib(mapping: &Mapping) -> Option<u64> {
         let start = format!("{:x}-", mapping.map.as_ptr() as usize);
         let all = fs::read_to_string("/proc/self/smaps").ok()?;
@@ -134,14 +135,15 @@ mod tests {
 
     #[test]
     fn pages_that_were_brought_into_memory_do_not_count_as_used() {
-        // `MADV_COLD` skips new pages that still wait in the list of another processor.
+        // Pin the thread to one CPU, because `MADV_COLD` skips new pages that are still on another CPU's pending list.
         let mut this_processor = CpuSet::new();
         this_processor.set(sched_getcpu());
         sched_setaffinity(None, &this_processor).expect("pinned");
-        // Memory stands for a disk here if /tmp is a tmpfs, and `MADV_COLD` works there too.
+        // The file need not be on a disk, because `MADV_COLD` also works if /tmp is a tmpfs.
         let mut file = tempfile::tempfile().expect("a file");
         let len = 64 * 1024;
-        // Page by page, because one write makes one large folio, which `MADV_COLD` skips if it is mapped across a 2 MiB boundary.
+        // Write page by page. A single write would create one large folio, and `MADV_COLD` skips a folio that is mapped across a 2 MiB
+        // boundary.
         for page in vec![7; len].chunks(4096) {
             io::Write::write_all(&mut file, page).expect("written");
         }
@@ -153,7 +155,7 @@ mod tests {
             );
             return;
         }
-        // It also skips pages that the kernel has locked for a moment.
+        // Retry, because `MADV_COLD` skips pages that the kernel has briefly locked.
         wait_until("no page counts as used", || {
             mapping.forget_use(0, len);
             used_kib(&mapping) == Some(0)

@@ -1,4 +1,4 @@
-//! A file and the page cache: bypassing it, reading only from it, advice, and other writers.
+//! Page cache helpers: direct I/O, cache-only reads, `fadvise` hints, and detection of other writers to a file.
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
@@ -44,9 +44,9 @@ pub(crate) fn read_without_waiting(
 
 /// Whether the file lies on tmpfs.
 pub(crate) fn is_memory(file: &File) -> bool {
-    // TMPFS_MAGIC of statfs(2), whose type differs between architectures.
+    // Compare with `TMPFS_MAGIC` from statfs(2). It is written as a literal because its type differs between architectures.
     rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type == 0x0102_1994)
-        // The name of a block device lies on tmpfs too.
+        // Exclude block devices, whose nodes in `/dev` are also on tmpfs.
         && file.metadata().is_ok_and(|found| found.is_file())
 }
 

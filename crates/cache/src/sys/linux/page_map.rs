@@ -63,7 +63,7 @@ impl PageMap {
     pub(crate) fn has_all(&self, mapped: &[u8]) -> Option<bool> {
         let page = page_bytes() as u64;
         let start = mapped.as_ptr() as u64;
-        // A `page_region`: start, end, categories.
+        // The kernel writes the first absent page here, as a `struct page_region` (start, end, categories).
         let mut first_absent = [0_u64; 3];
         let mut request = ScanRequest {
             size: size_of::<ScanRequest>() as u64,

@@ -10,8 +10,8 @@ const PAGES_AT_ONCE: usize = 128;
 
 /// Whether every page that a slice of a mapping touches is in memory; `None` if the call fails. Does not read the slice.
 ///
-/// `cachestat` is faster, but it also counts pages whose read is still under way. `mincore` reports every page of a file
-/// as resident unless the process may write to it.
+/// Uses `mincore`, because the faster `cachestat` also counts pages that are still being read. The process needs write permission on the
+/// file, or `mincore` reports every page as resident.
 pub(crate) fn is_resident(mapped: &[u8]) -> Option<bool> {
     let page = page_bytes();
     let before = mapped.as_ptr() as usize % page;

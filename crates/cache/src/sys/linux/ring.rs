@@ -7,7 +7,7 @@ use bytes::Bytes;
 use io_uring::{IoUring, Probe, opcode, squeue, types};
 use straightway_buffer::PooledBuffer;
 
-/// An io_uring instance, with the buffer for the eventfd read by which other threads wake it.
+/// An io_uring instance. Also owns the buffer for reading the eventfd that other threads signal to wake the ring's thread.
 pub(crate) struct Ring {
     uring: IoUring,
     /// The buffer for reads of the eventfd. It is boxed, because the kernel writes here while the ring may move.
@@ -56,7 +56,8 @@ impl EventFd {
     }
 
     pub(crate) fn signal(&self) {
-        // The write fails only if the counter has its maximum, and then the thread is awake anyway.
+        // Ignore errors. The write fails only if the eventfd's counter is at its maximum, and then the waiting thread has already been
+        // woken.
         let _full = rustix::io::write(&self.0, &1u64.to_ne_bytes());
     }
 }
@@ -95,7 +96,7 @@ impl Operation {
         }
     }
 
-    /// The buffer of a read.
+    /// Returns the destination buffer if this operation is a read, or `None` for a write.
     pub(crate) fn into_buffer(self) -> Option<PooledBuffer> {
         match self.memory {
             Memory::Read(buffer) => Some(buffer),
@@ -119,7 +120,7 @@ impl Operation {
             Memory::Read(buffer) => add(buffer.as_mut_ptr(), buffer.len()),
             Memory::Write(buffers) => {
                 for buffer in buffers {
-                    // `writev` only reads through the pointer.
+                    // The cast to a mutable pointer is harmless, because `writev` only reads through it.
                     add(buffer.as_ptr().cast_mut(), buffer.len());
                 }
             }
@@ -180,7 +181,7 @@ impl Ring {
         }
     }
 
-    /// The next completion: the operation's number and its result.
+    /// Pops the next completion, and returns the `id` that the operation was submitted with and its result code.
     pub(crate) fn completed(&mut self) -> Option<(u64, i32)> {
         let entry = self.uring.completion().next()?;
         Some((entry.user_data(), entry.result()))

@@ -49,7 +49,7 @@ mod tests {
             set_share(slice, 5).expect("set");
             let after = share().expect("read");
             assert_eq!(after.sched_nice, (before + 5).min(19));
-            // Older systems name no slice.
+            // Older kernels report a time slice of 0.
             assert!([0, 300_000].contains(&after.sched_runtime), "{}", after.sched_runtime);
         });
         thread.join().expect("the thread ends well");

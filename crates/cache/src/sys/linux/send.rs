@@ -1,8 +1,8 @@
 //! `sendfile`: from the page cache to a socket without passing through user space.
 //!
-//! Linux sends by reference: if a page of the page cache changes, bytes that are still in the socket's queue change
-//! too. Space is therefore rewritten only with `O_DIRECT`, and `io/probe.rs` tests at the start that this keeps the
-//! queued bytes. At most 0x7ffff000 bytes go in one call.
+//! Linux queues pages by reference, so changing a page in the page cache also changes bytes still queued on a socket. The cache therefore
+//! overwrites disk space only with `O_DIRECT`, and `io/probe.rs` checks at startup that this leaves queued bytes intact. One call sends at
+//! most 0x7ffff000 bytes.
 use std::fs::File;
 use std::io;
 use std::os::fd::BorrowedFd;

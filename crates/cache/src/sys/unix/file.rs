@@ -14,7 +14,7 @@ use crate::sys::identity::FileIdentity;
 pub(crate) struct ReadHandles(());
 
 impl ReadHandles {
-    /// Calls `read` with a handle of `file`, which must be the same file in each call.
+    /// Calls `read` with `file` itself. The Windows version substitutes a pooled handle, so callers must always pass the same file.
     #[allow(clippy::unused_self, reason = "the signature is that of `windows`")]
     pub(crate) fn with<T>(&self, file: &File, read: impl FnOnce(&File) -> T) -> T {
         read(file)
@@ -70,14 +70,14 @@ pub(crate) fn length(file: &File) -> io::Result<(u64, bool)> {
 #[cfg(not(target_os = "macos"))]
 pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), from, size - from) {
-        // A file system without fallocate: a sparse file may run out of space later, and says so then.
+        // Fall back to a sparse file if the file system lacks `fallocate`. A full disk is then reported by later writes.
         Err(Errno::OPNOTSUPP) => file.set_len(size),
         other => other.map_err(io::Error::from),
     }
 }
 
-/// Preallocates the file from its current end, `from`, up to `size`. Calls `fcntl` directly, because on this platform rustix would allocate
-/// `size` additional bytes.
+/// Preallocates the file from its current end, `from`, up to `size`. Calls `fcntl` directly, because on macOS rustix's `fallocate` would
+/// allocate `size` additional bytes instead of `size - from`.
 #[cfg(target_os = "macos")]
 pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
@@ -101,7 +101,7 @@ pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
 
 /// The file's allocated size in bytes, which excludes holes.
 pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
-    // `blocks` counts in 512 bytes on every file system.
+    // `blocks` counts 512-byte units on every file system.
     file.blocks().saturating_mul(512).min(file.len())
 }
 

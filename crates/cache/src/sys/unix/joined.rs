@@ -39,7 +39,7 @@ impl JoinedMapping {
         if start == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        // From here on dropping it unmaps whatever was mapped.
+        // Construct the value now, so that its `Drop` unmaps everything if a later step fails.
         let mut joined = Self { start, len, ranges: Box::default() };
         let mut places = Vec::with_capacity(ranges.len());
         let mut at = 0;
@@ -76,7 +76,8 @@ impl JoinedMapping {
         self.ranges.len()
     }
 
-    /// Translates mapping offset `at` to a file range, which extends to the end of the mapped range that contains `at`.
+    /// Returns the file range that backs this mapping from offset `at` onward, up to the end of the joined range that contains `at`.
+    /// Returns `None` if `at` is out of bounds.
     pub(crate) fn place(&self, at: usize) -> Option<FileRange> {
         let next = self.ranges.partition_point(|(start, _)| *start <= at);
         let (start, offset) = *self.ranges.get(next.checked_sub(1)?)?;

@@ -31,8 +31,8 @@ const FLAG_NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::empty();
 
-/// The bytes in the send queue of a TCP socket that the peer has not acknowledged. A FIN counts as one, and a reset does not lower the
-/// number. It is 0 on systems that do not report it.
+/// Returns the number of bytes in a TCP socket's send queue that the peer has not acknowledged, or 0 if the OS does not report it. A FIN
+/// counts as one byte, and a connection reset does not lower the count.
 #[doc(hidden)]
 #[must_use]
 pub fn unacknowledged_bytes(socket: BorrowedFd<'_>) -> usize {
@@ -51,7 +51,8 @@ pub(crate) fn duplicate_raw(raw: RawFd) -> io::Result<OwnedFd> {
     // is the documented contract of `compat::RawDiskCache::sendfile_to_socket`. A breach cannot corrupt memory. getsockopt(2) fails with
     // EBADF for a closed descriptor and with ENOTSOCK for a file, mapped or not, and the original is never closed.
     let socket = unsafe { BorrowedFd::borrow_raw(raw) };
-    // Before duplicating, because closing the duplicate of a file would release the process's record locks on it.
+    // Check that this is a socket before duplicating it. If it were a file, closing the duplicate would release the process's record locks
+    // on that file.
     sockopt::socket_type(socket)?;
     socket.try_clone_to_owned()
 }
@@ -63,7 +64,8 @@ pub(crate) fn may_wait(socket: BorrowedFd<'_>, by_sendfile: bool) -> io::Result<
     Ok(lacks_flag && !rustix::fs::fcntl_getfl(socket)?.contains(OFlags::NONBLOCK))
 }
 
-/// Calls `send` with the socket's send timeout temporarily set to 1 microsecond. Linux rounds that up to a timer tick.
+/// Calls `send` with the socket's send timeout temporarily set to 1 microsecond, so that it returns promptly even on a blocking socket.
+/// Linux rounds the timeout up to a timer tick.
 pub(crate) fn with_least_timeout(
     socket: BorrowedFd<'_>,
     send: impl FnOnce() -> io::Result<usize>,
@@ -79,8 +81,8 @@ pub(crate) fn with_least_timeout(
 pub(crate) struct Registration<'a> {
     registry: &'a Registry,
     socket: BorrowedFd<'a>,
-    /// A duplicate descriptor that is registered instead of `socket`, because a descriptor can be registered only once. On Linux, it is
-    /// created only if another transfer has already registered the socket.
+    /// A duplicate of `socket` to register in its place. Several transfers may share a socket, but each descriptor can be registered only
+    /// once. On Linux, this is `None` unless another transfer has already registered the socket.
     duplicate: Option<OwnedFd>,
 }
 
@@ -91,7 +93,8 @@ impl<'a> Registration<'a> {
         token: Token,
     ) -> io::Result<Self> {
         let register = |raw| registry.register(&mut SourceFd(&raw), token, Interest::WRITABLE);
-        // kqueue would replace the other transfer's registration without an error.
+        // Try the original descriptor only on Linux. If another transfer has already registered it, kqueue would silently replace that
+        // registration.
         let is_registered = cfg!(target_os = "linux")
             && match register(socket.as_raw_fd()) {
                 Ok(()) => true,

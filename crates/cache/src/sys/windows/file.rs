@@ -104,7 +104,7 @@ pub(crate) fn write_vectored_at(
 
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     match File::options().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path) {
-        // A flush needs the right to write, which users lack for folders such as the root of a drive.
+        // Skip the flush if access is denied. Flushing needs write permission, which users lack for folders such as a drive's root.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         folder => folder?.sync_all(),
     }
@@ -128,7 +128,7 @@ pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     if folder.is_file() {
         folder.pop();
     }
-    // The name of a network share must end with a backslash.
+    // `join("")` appends a backslash, which the name of a network share must end with.
     let name: Vec<u16> = folder.join("").as_os_str().encode_wide().chain([0]).collect();
     let mut free = 0;
     // SAFETY: GetDiskFreeSpaceExW reads the name up to its zero, and writes a number to each pointer that is not null.

@@ -1,4 +1,4 @@
-//! Parts are not mapped side by side, because ordinary views of a file begin at multiples of 64 KiB, and parts do not.
+//! A stub: Windows cannot map a body's parts contiguously, because ordinary file views must start at multiples of 64 KiB, and parts do not.
 use std::convert::Infallible;
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! The size of the memory, and taking and returning pages.
+//! Queries the page and RAM sizes, and reserves, commits and releases memory.
 use std::io;
 use std::ptr::null;
 

@@ -1,4 +1,4 @@
-//! `/api/catalogue`: what the dashboard's catalogue needs beside `/api/artifacts`.
+//! `/api/catalogue`: per-name summaries and version details, which the dashboard's catalogue view needs in addition to `/api/artifacts`.
 mod names;
 mod version;
 

@@ -69,7 +69,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePag
     let listing = with_inventory(node, move |inventory| {
         let mut catalogue = CataloguePage::default();
         let mut kinds = inventory.kinds();
-        // Thousands of packages would bury the models.
+        // List models first, so that thousands of packages do not bury them.
         kinds.sort_by_key(|kind| (!kind.is_hub(), !kind.has_blobs(), kind.about().name));
         let lists = kinds.iter().map(|kind| turn.rows(inventory, *kind, &kept));
         let lists = lists.collect::<Result<Vec<_>, _>>()?;

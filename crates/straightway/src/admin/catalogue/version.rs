@@ -1,4 +1,4 @@
-//! `/api/catalogue/version?name=&route=&host=`: the holds and the mirror of one version, and the card of a model.
+//! `/api/catalogue/version?name=&route=&host=`: an artifact version's holds (what protects it from eviction), mirror and model card.
 use std::time::Duration;
 
 use http::{HeaderMap, Uri};
@@ -63,7 +63,7 @@ pub(super) async fn answer(
         card_needs_token: false,
     };
     let Some(proxy) = node.proxy().filter(|_| name.kind.is_hub()) else { return Ok(details) };
-    // An admin could also export the model.
+    // Admins may read any model card, because they could export the whole model anyway.
     let is_admin = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     if !is_admin && !may_read(node, headers, &artifact) {
         return Ok(VersionDetails { card_needs_token: true, ..details });
@@ -85,7 +85,8 @@ pub(super) async fn answer(
     Ok(details)
 }
 
-/// Whether a request with these `headers` may read the model's card and description, regardless of the client's network address.
+/// Whether a request with these `headers` may read the model's card and description. Private paths need a token. Other paths are readable
+/// only if the route has no `allow_clients` restriction, since the client's address is not checked here.
 fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
     let settings = &model.route.settings;
     let repository = &model.name.repository;
