@@ -90,7 +90,7 @@ impl RawDiskCache {
         self.0.0.sendfile_to_socket(key, socket).await
     }
 
-    /// Counters of the zero-copy paths. [`crate::RawDiskCache::zero_copy_stats_now`] has more of them.
+    /// Returns the zero-copy statistics. [`crate::RawDiskCache::zero_copy_stats_now`] returns a more detailed set.
     #[expect(clippy::unused_async, reason = "the published signature is async")]
     pub async fn zero_copy_stats(&self) -> ZeroCopyStats {
         self.zero_copy().stats()
@@ -161,7 +161,7 @@ impl Deref for ZeroCopyManager {
 /// Settings of the zero-copy paths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ZeroCopyConfig {
-    /// Objects of at least this many bytes are mapped (default 64 KiB).
+    /// The minimum size in bytes at which an object is served from the memory-mapped file instead of being copied (default 64 KiB).
     pub mmap_threshold: usize,
     /// Whether `sendfile` may be used (default true). If false, bodies are written to sockets from the memory-mapped cache file.
     pub enable_sendfile: bool,
@@ -194,7 +194,7 @@ pub struct ZeroCopyStats {
     pub mmap_bytes: u64,
     /// Finished transfers by `sendfile`.
     pub sendfile_transfers: u64,
-    /// Bytes of the finished transfers by `sendfile`.
+    /// The total number of bytes sent in completed `sendfile` transfers.
     pub sendfile_bytes: u64,
     /// The number of reads that fell back to copying, because the object was below `mmap_threshold` or could not be memory-mapped.
     pub mmap_skipped: u64,
@@ -230,7 +230,7 @@ impl Deref for CacheStats {
 
 /// A socket for [`RawDiskCache::sendfile_to_socket`]: a raw descriptor, or any type with `AsFd` (`AsSocket` on Windows).
 ///
-/// The compiler infers `Kind`, which only keeps the two implementations apart. Other crates cannot implement the trait.
+/// `Kind` is an inferred marker type that stops the raw descriptor and `AsFd` implementations from conflicting. The trait is sealed.
 pub trait Socket<Kind>: sealed::IntoDescriptor<Kind> {}
 
 impl Socket<RawFd> for RawFd {}

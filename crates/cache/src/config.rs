@@ -26,8 +26,8 @@ pub struct CacheBuilder {
     pub(crate) erase: bool,
     pub(crate) max_object: Option<u64>,
     pub(crate) average_object: Option<u64>,
-    /// The limit on the index's memory, in bytes. `None`: [`default_index_memory`], or as much as the objects of an
-    /// existing cache need.
+    /// The memory limit of the index, in bytes. `None` means [`default_index_memory`], raised if necessary to fit the objects already in
+    /// the cache.
     pub(crate) index_memory: Option<u64>,
     pub(crate) verify_ahead: u64,
     pub(crate) scrub_rate: u64,
@@ -50,9 +50,9 @@ pub(crate) fn default_index_memory(size: u64) -> u64 {
     index_memory_for(size, usable_memory())
 }
 
-/// Computes the default memory limit of the index, in bytes. `size / 2048` is enough for a file full of 80 KB objects, at two entries each.
-/// The limit is capped at a quarter of `system_memory`, so that a small machine with a large disk evicts objects rather than running out of
-/// memory.
+/// Computes the default memory limit of the index for a cache file of `size` bytes. `size / 2048` bytes can index a file full of 80 KB
+/// objects, which take two index entries each. The limit is capped at a quarter of `system_memory`, so that a small machine with a large
+/// disk evicts objects rather than running out of memory.
 fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
     (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(MIN_DEFAULT_INDEX_MEMORY)
 }

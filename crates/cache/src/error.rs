@@ -108,7 +108,7 @@ pub enum CacheError {
         /// The cache file.
         path: PathBuf,
     },
-    /// Using these disks could erase kept objects or undo a purge. No disk was changed.
+    /// Using these disks could erase objects that are protected from eviction, or undo a purge. No disk was changed.
     #[doc(hidden)]
     #[error("kept content is at stake: {reason}")]
     KeepsAtStake {

@@ -7,15 +7,15 @@ pub struct CacheInfo {
     pub engine: &'static str,
     /// Whether writes bypass the page cache.
     pub direct: bool,
-    /// Whether the file is mapped.
+    /// Whether the cache file is memory-mapped.
     pub mapped: bool,
     /// Whether `sendfile` is used. True only if a startup test showed that rewriting the file does not change bytes queued on a socket.
     pub sendfile: bool,
-    /// Bytes of the data area.
+    /// The space available for objects, in bytes.
     pub capacity: u64,
-    /// Size of a region in bytes.
+    /// The size of a region, the cache file's unit of allocation, in bytes.
     pub region_size: u64,
-    /// Number of regions.
+    /// The number of regions (fixed-size allocation units) in the cache file.
     pub regions: u32,
     /// Maximum number of entries in the index.
     pub index_slots: u64,
@@ -40,7 +40,7 @@ pub struct SegmentInfo {
     pub regions: u32,
     /// The kind of objects in the segment.
     pub kind: SegmentKind,
-    /// Estimated size in bytes of the segment's extents that the index still refers to.
+    /// The estimated size in bytes of the segment's live data, meaning data that the index still refers to.
     pub live_bytes: u64,
     /// Whether the segment is still being filled.
     pub open: bool,

@@ -94,7 +94,7 @@ impl<'a> SocketTransfer<'a> {
                 Ok(bytes) => {
                     self.sent += bytes as u64;
                     if self.sent < self.object.len() {
-                        // A peer that keeps up never makes this task wait.
+                        // Yield to other tasks. If the peer reads fast enough, no send blocks, and this loop would monopolize the thread.
                         tokio::task::yield_now().await;
                     }
                 }
@@ -153,13 +153,15 @@ impl<'a> SocketTransfer<'a> {
         }
     }
 
-    /// Sends some of the bytes, or fails with [`io::ErrorKind::WouldBlock`], whether the socket is blocking or not.
+    /// Sends a prefix of `bytes` by the method `way`, and returns the number of bytes sent. Fails with [`io::ErrorKind::WouldBlock`] if the
+    /// send buffer is full, even on a blocking socket.
     fn send(&self, bytes: &[u8], way: ReadPath) -> io::Result<usize> {
         let send = |bytes| self.cache.try_send(self.socket, &[IoSlice::new(bytes)], way);
         if !may_wait(self.socket, way == ReadPath::Sendfile)? {
             return send(bytes);
         }
-        // `O_NONBLOCK` is not set for the call, because it would also fail the reads of other threads.
+        // The socket may block, so send only as much as should fit, with a minimal timeout. Setting `O_NONBLOCK` instead would also make
+        // other threads' reads on this socket fail.
         let offered = bytes.len().min(writable_bytes(self.socket)?);
         let sent = with_least_timeout(self.socket, || send(&bytes[..offered]));
         let has_waited = match &sent {
@@ -197,7 +199,8 @@ fn choose_read_path(cache: &RawDiskCache) -> ReadPath {
 
 /// Estimates how many bytes `socket` accepts without blocking. Fails with [`io::ErrorKind::WouldBlock`] if its send buffer is full.
 ///
-/// A writable socket has a third of its buffer free, unless `TCP_NOTSENT_LOWAT` or a lack of memory limits it further.
+/// The estimate is a quarter of the buffer. A writable socket has at least a third free, unless `TCP_NOTSENT_LOWAT` or a lack of memory
+/// limits it further.
 fn writable_bytes(socket: BorrowedFd<'_>) -> io::Result<usize> {
     let buffer_bytes = sockopt::socket_send_buffer_size(socket)?;
     if poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&Timespec::default()))? == 0 {

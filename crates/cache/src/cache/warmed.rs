@@ -2,7 +2,7 @@
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 
-/// The maximum value of an index entry's use count.
+/// The highest value of an object's use counter. Eviction spares objects with a higher count for longer.
 const MAX_USE_COUNT: u64 = 3;
 
 impl RawDiskCache {

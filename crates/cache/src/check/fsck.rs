@@ -61,11 +61,11 @@ pub struct FsckDamage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FsckProgress {
-    /// Index entries checked.
+    /// The number of index entries checked so far.
     pub done: u64,
     /// The total number of index entries.
     pub total: u64,
-    /// Bytes of bodies verified.
+    /// The number of body bytes verified so far.
     pub bytes: u64,
 }
 
@@ -99,7 +99,7 @@ pub fn fsck(
         |what| move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source };
     let file = CacheFile::open_existing(path, FileAccess { portable: false })?;
     let (superblock, metadata_damage) = read_superblock(&file, path)?;
-    // Twice the memory that the entries need, so that none is left out.
+    // Give the index twice the memory that the maximum number of entries needs, so that recovery drops no entry.
     let index_memory = superblock.layout.max_entries().saturating_mul(32);
     let recovered =
         recover(&file, &superblock.layout, superblock.epoch, Some(index_memory), |_| false)
@@ -120,11 +120,12 @@ pub fn fsck(
     let total = index.len();
     let mut entries = Vec::new();
     (0..index.shards()).for_each(|shard| index.copy_shard(shard, &mut entries));
-    // Parts before the objects that need them, both in the order of the file, so that the disk reads ahead.
+    // Check the parts of large bodies first, because an object is intact only if all its parts are. Within each group, follow file order so
+    // that the disk can read ahead.
     entries.sort_unstable_by_key(|(_, location)| (!location.is_internal(), location.unit()));
     for (done, (hash, location)) in (1..).zip(entries) {
         if let Err(error) = check.check_extent(hash, location) {
-            // An unreadable sector counts as a damaged object, as in a node, and the check continues.
+            // Report an unreadable sector as a damaged object, as a running node would, and continue the check.
             let offset = location.unit() * UNIT_BYTES;
             check.report_damage(None, offset, format!("cannot be read: {error}"));
         }
@@ -185,7 +186,7 @@ impl Check<'_> {
             head.resize(len, 0);
             self.file.read_at(&mut head, offset)?;
         }
-        // Damage to a part is reported for its object.
+        // Report damage only for whole objects. A damaged part of a large body is reported later, under the object that it belongs to.
         let is_object = !location.is_internal();
         let view = match ExtentHeader::parse(&head) {
             Ok(view) => view,
@@ -205,7 +206,7 @@ impl Check<'_> {
         }
         let purged = |rule: &PurgeRule| rule.covers(view.generation(), view.key(), view.tags());
         if !genuine || is_object && self.rules.iter().any(purged) {
-            // Readers cannot find a purged object, even if the sweep has not removed it yet.
+            // Skip mismatched and purged entries. A purged object may still be in the index, but readers can no longer find it.
             return Ok(());
         }
         let sound = self.check_body(&view, offset)?;

@@ -38,10 +38,10 @@ impl FileAtPath {
     /// Records the path, identity and length of an open file. The identity is read from the descriptor, because `path` may already refer to
     /// a different file.
     pub(crate) fn from_file(path: &Path, file: &CacheFile) -> io::Result<Self> {
-        // The program may change its working directory later.
+        // Store an absolute path, because the program may change its working directory later.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         let found = file.metadata()?;
-        // The metadata of a block device gives no length.
+        // Record a length of 0 for a block device, because its metadata reports no length to compare with later.
         let len = if found.is_file() { file.len() } else { 0 };
         let identity = file.identity()?;
         Ok(Self { path, identity, len, shortest: AtomicU64::new(len) })

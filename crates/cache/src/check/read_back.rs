@@ -75,8 +75,8 @@ impl ReadBack {
         })
     }
 
-    /// Treats read errors as damage from now on, so that an unreadable object is dropped. To rule out a failure of the whole disk, this
-    /// applies only if the superblock is readable before and after the error.
+    /// Makes later steps remove the object from the cache if it cannot be read. The object is removed only if the superblock is readable
+    /// before and after the error, which rules out a failure of the whole disk.
     pub fn drop_if_unreadable(&mut self) {
         self.drops_unreadable = true;
     }
@@ -86,8 +86,8 @@ impl ReadBack {
         &self.key
     }
 
-    /// Identifies this stored copy of the object. The number stays the same after a restart, and differs once the
-    /// object is written again, also to another disk.
+    /// Returns an ID for this stored copy of the object. The ID survives a restart, but changes when the object is rewritten on this or
+    /// another disk.
     pub fn copy_id(&self) -> u64 {
         self.hash ^ self.location.unit() ^ self.location.seq_bits().reverse_bits()
     }
@@ -181,7 +181,8 @@ impl ReadBack {
         let catalog = &self.reads.catalog;
         let hash = catalog.part_hash(divided.body, part);
         let Some(pinned) = catalog.find_and_pin(hash) else {
-            // Eviction takes the parts of other bodies one by one.
+            // A missing part is normal, because eviction removes parts one by one. It counts as damage only if the object is protected from
+            // eviction and has not been replaced.
             let is_kept = catalog.kept_until(&self.key).is_some()
                 && catalog
                     .index

@@ -7,7 +7,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::list::iter::ObjectIter;
 use crate::read::ReadSide;
 
-/// Stops the scrubber's thread.
+/// A stop signal for the scrubber thread, which also interrupts the thread's sleep.
 #[derive(Debug, Default)]
 pub(crate) struct ScrubControl {
     stopped: Mutex<bool>,
@@ -45,15 +45,15 @@ pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &ScrubControl, rate: u64) {
         let mut done = 0u64;
         while let Some(object) = walk.next_pinned_blocking() {
             let Ok(object) = object else { continue };
-            // Verified window by window, so that neither the rate limit nor a stop waits for a whole large object.
-            // `verify_blocking` counts, logs and drops damaged objects.
+            // This callback runs for each verified piece of the body, so the rate limit and a stop request take effect within a large
+            // object. `verify_blocking` itself counts, logs and drops damaged objects.
             let mut keep_on = true;
             let mut watched = |bytes: u64| {
                 done += bytes;
                 reads.catalog.counters.scrubbed_bytes.add(bytes);
                 let due = Duration::from_secs_f64(done as f64 / rate as f64);
                 keep_on = scrub.sleep(due.saturating_sub(started.elapsed()));
-                // Stops if a writer waits for the object's space.
+                // Stop verifying this object if a writer needs its disk space, which cannot be reused while the scrubber reads it.
                 keep_on && !object.is_revoked() && !reads.catalog.is_short_of_space()
             };
             drop(object.verify_blocking(&mut watched));

@@ -144,7 +144,7 @@ impl CacheFile {
         }
         let direct = if access.portable { None } else { page_cache::open_direct(path) };
         if !access.portable {
-            // The cache reads windows of a known size, so the kernel's read-ahead only costs memory.
+            // Disable the kernel's read-ahead. The cache requests exactly the ranges that it needs, so read-ahead would only waste memory.
             page_cache::stop_read_ahead(&buffered);
         }
         let file = Self {
@@ -209,7 +209,7 @@ impl CacheFile {
     /// Issues a zero-length write to detect a frozen file system. The write changes nothing, but blocks while the file system is frozen.
     pub(crate) fn probe_frozen_fs(&self) {
         let _watched = self.watch.begin();
-        // Errors show in real writes.
+        // Ignore the result: the probe only tests for blocking, and real writes will report any error.
         drop(self.buffered.write_at(&[], 0));
     }
 
@@ -274,7 +274,7 @@ impl CacheFile {
         Descriptors::of(&self.buffered, self.direct.as_ref().unwrap_or(&self.buffered))
     }
 
-    /// Whether a range is in memory, verified or not. Also true if the file is not mapped, or the system cannot tell.
+    /// Whether all of `range` is in the page cache. Also returns `true` if the file is not memory-mapped, or if the system cannot tell.
     pub(crate) fn is_resident(&self, range: FileRange) -> bool {
         let range = offsets(range);
         let mapping = self.mapping.as_ref();
@@ -320,7 +320,7 @@ impl CacheFile {
     /// Loads `wanted` into the page cache by reading the enclosing 2 MiB at `start` as one folio (a large page). Blocks. Returns `true` on
     /// success.
     ///
-    /// A write to any byte of the folio drops all of it.
+    /// A later write to any byte of the folio evicts the whole folio from the page cache.
     pub(crate) fn read_folio(&self, start: u64, wanted: FileRange) -> bool {
         let (Some(verified), Some(direct)) = (&self.verified, &self.direct) else { return false };
         if table_span() as u64 != FOLIO_BYTES {
@@ -329,10 +329,10 @@ impl CacheFile {
         let _watched = self.watch.begin();
         let folio = offsets(FileRange { offset: start, len: FOLIO_BYTES });
         verified.with_checks_blocked(&self.buffered, &folio, || {
-            // Another reader may have been first.
+            // Skip the read if another reader has already loaded the range.
             self.is_resident(wanted)
-                // The system marks the folio, so that its first reader starts to read the next one. That is skipped if the reader
-                // takes only its first byte, through another descriptor than the one that has read it.
+                // The kernel flags a newly loaded folio, so that the first read of it triggers read-ahead of the next folio. Avoid that
+                // read-ahead by reading just the first byte, through a different descriptor from the one that loaded the folio.
                 || Mapping::read_folio(direct, start).is_ok()
                     && self.buffered.read_exact_at(&mut [0], start).is_ok()
                     && self.is_resident(wanted)
@@ -346,7 +346,7 @@ impl CacheFile {
 
     /// Sends `range` of the file to `socket` with `sendfile`; may send less. Does not wait for a non-blocking socket.
     ///
-    /// Fails with `Unsupported` where later writes to this part could change bytes that are still in the socket's queue.
+    /// Fails with `Unsupported` on systems where overwriting `range` later could change bytes that are still queued on the socket.
     pub(crate) fn sendfile(&self, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
         if !self.sends_by_reference.load(Ordering::Relaxed) {
             return Err(io::Error::new(
@@ -421,8 +421,7 @@ impl Device for CacheFile {
         if written == total {
             return Ok(());
         }
-        // In rare cases the system writes only a part. Writing all buffers again, one by one, is simpler than
-        // continuing.
+        // The write was short, which is rare. Rewriting all buffers one by one is simpler than resuming in the middle.
         let mut at = offset;
         for buffer in buffers {
             file.write_all_at(buffer, at)?;
@@ -449,7 +448,7 @@ fn lock(file: &File, path: &Path) -> Result<(), CacheError> {
     loop {
         match file::try_lock(file) {
             Ok(()) => return Ok(()),
-            // `flock` has no time limit of its own.
+            // Poll until the deadline, because a blocking `flock` has no timeout.
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
                 std::thread::sleep(LOCK_TIMEOUT / 300);
             }
@@ -473,7 +472,7 @@ pub(crate) fn block_device_len(path: &Path) -> Option<u64> {
 fn preallocate(file: &File, path: &Path, size: u64, created: bool) -> Result<(), CacheError> {
     let Err(source) = allocate(file, 0, size) else { return Ok(()) };
     if created {
-        // The file was created by this call, and nothing uses it yet.
+        // Deleting the file is safe, because it was just created and nothing uses it yet.
         drop(std::fs::remove_file(path));
     } else {
         drop(file.set_len(0));

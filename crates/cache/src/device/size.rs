@@ -1,4 +1,4 @@
-//! The size of a cache: a share of the free space, and the limit to its growth.
+//! Computes a cache's size as a percentage of the free space, and limits how far an existing file grows.
 use std::io;
 use std::path::Path;
 

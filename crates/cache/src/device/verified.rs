@@ -7,8 +7,8 @@
 //!    handed out. A dropped page loses its entry, and no read of the file restores it.
 //! 2. Their bit is set. There is one for each 64 bytes, because small objects share pages.
 //!
-//! Only [`VerifiedPages::verify`] makes entries. The system may then map neighbouring pages too, but only in the same page table.
-//! So `verify` first clears the bits of all pages of that table that have no entry.
+//! Only [`VerifiedPages::verify`] maps pages into the witness. The kernel may then also map neighbouring pages in the same page table,
+//! which would make their outdated bits count again. So `verify` first clears the bits of all unmapped pages in that table.
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
@@ -35,13 +35,13 @@ const SWEEPS_PER_NEW_TABLE: usize = 2;
 #[derive(Debug)]
 pub(crate) struct VerifiedPages {
     witness: Mapping,
-    /// The file mapping that readers use. Held here so that its page tables can be released when they are no longer tracked.
+    /// The file mapping that readers use. When the tracker stops tracking a range, it also frees this mapping's page tables for that range.
     shared: Arc<Mapping>,
     page_map: PageMap,
     writers: OtherWriters,
     /// The size of the address range that one page table maps, in bytes.
     span: usize,
-    /// The offset of the mapping's start within the address range of its first page table: `address % span`.
+    /// The distance in bytes from the preceding page table boundary to the start of the `witness` mapping: `address % span`.
     skew: usize,
     tables: RwLock<BTreeMap<usize, Arc<VerifiedBits>>>,
     /// A round-robin queue of the tracked page table numbers. [`Self::sweep`] takes the next candidate for release from the front.
@@ -88,7 +88,8 @@ impl VerifiedPages {
 
     /// Whether `range` has passed [`Self::verify`] and its pages have stayed in the page cache since. Does not wait for the disk.
     pub(crate) fn contains(&self, range: &Range<usize>) -> bool {
-        // In this order, because bits are cleared before entries are made.
+        // Check the pages before the bits. `verify` clears outdated bits before it maps a page again, so this order never pairs old bits
+        // with a reloaded page.
         range.is_empty() || (self.are_pages_mapped(range) && self.are_bits_set(range))
     }
 
@@ -104,7 +105,8 @@ impl VerifiedPages {
             for (number, table) in tables {
                 self.clear_dropped(*number, table);
             }
-            // Before the check, so that a page that is dropped during it has no entry afterwards.
+            // Map the pages before running the check. A page that is evicted during the check is then left unmapped, and does not count as
+            // verified.
             self.witness.populate(range.start, range.len());
             let checked = check();
             for (number, table) in tables {
@@ -119,9 +121,9 @@ impl VerifiedPages {
         })
     }
 
-    /// Calls `read`, which loads a folio (a large page), while no verification of that range is running. Mapping one page of a folio maps
-    /// all its pages. A concurrent verification could therefore hide that neighbouring pages were evicted and reloaded, leaving them marked
-    /// as verified.
+    /// Calls `read`, which loads a folio (a large page), while blocking verification of the range `folio`. An evicted page is recognized by
+    /// being unmapped. A concurrent verification would map the whole new folio, so its reloaded pages could wrongly count as still
+    /// verified.
     pub(crate) fn with_checks_blocked<T>(
         &self,
         file: &File,
@@ -297,7 +299,7 @@ mod tests {
         pages.verify(file, &range, || Ok::<_, ()>(())).expect("accepted");
     }
 
-    /// Removes entries, as the system does when it drops their pages.
+    /// Simulates page cache eviction by removing the page table entries for `range`.
     fn unmap(file: &File, pages: &VerifiedPages, range: Range<usize>) {
         pages.witness.release_tables(file, &range).expect("released");
     }
@@ -340,7 +342,7 @@ mod tests {
         field.trim().trim_end_matches(" kB").parse().expect("a number")
     }
 
-    /// Reads a page from each 2 MiB of 8 GiB, whose page tables would take 32 MiB.
+    /// Touches one page in every 2 MiB of an 8 GiB file. The page tables would take 32 MiB if none were released.
     #[test]
     fn page_tables_are_released_and_their_number_is_limited() {
         let Some((file, mut pages)) = pages_of(8192 * MIB) else { return };

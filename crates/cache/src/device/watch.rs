@@ -38,8 +38,8 @@ impl RunningClock {
 
 /// Detects a stalled disk by tracking the pending reads, writes and flushes of a cache file. Clones share the state.
 ///
-/// The disk is *stalled* if a pending operation is older than the caller's timeout, so only the first callers wait for the full timeout.
-/// Operations age only while a caller waits or calls [`Self::tick`], so a paused process is not mistaken for a stall.
+/// The disk is *stalled* if a pending operation is older than the caller's timeout. Callers that arrive during a stall therefore give up
+/// early. Operations age only while a caller waits or calls [`Self::tick`], so a paused process is not mistaken for a stall.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct DiskWatch(Arc<Mutex<Unfinished>>);
@@ -119,7 +119,7 @@ impl DiskWatch {
         timeout: Duration,
         work: impl FnOnce() -> F,
     ) -> Result<T, CacheError> {
-        // Made in place, because a future that is passed as an argument takes its space twice.
+        // Create the future here, from a closure. A future passed as an argument would be stored twice in this function's state.
         let mut work = pin!(work());
         let mut wait = DiskWait::default();
         poll_fn(|cx| match work.as_mut().poll(cx) {
@@ -144,7 +144,8 @@ impl DiskWatch {
         });
         loop {
             ready!(timer.as_mut().poll(cx));
-            // The timer only wakes. The disk's threads do not share the runtime's clock, which a test may move.
+            // Use the timer only for wakeups, and measure the wait in real time. Tests may advance the runtime's clock, but the disk's
+            // threads do not follow that clock.
             let left = time_left(waited.read(), self.oldest_age().unwrap_or_default(), timeout);
             if left.is_zero() {
                 return Poll::Ready(());

@@ -1,6 +1,6 @@
 //! Notices that another program has had the cache file open for writing.
 //!
-//! Its writes change pages in memory without dropping them, so the page tables do not show them.
+//! Such a program changes cached pages in place. The check for evicted pages, which reads the page tables, cannot detect those changes.
 use std::fs::File;
 use std::sync::atomic::{AtomicU64, Ordering};
 

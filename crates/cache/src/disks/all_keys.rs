@@ -36,7 +36,8 @@ impl Disks {
         }
         let mut by_disk: Vec<(&DiskSlot, Vec<String>)> =
             self.active().map(|slot| (slot, Vec::new())).collect();
-        // A later purge looks for a key only where it would be placed, so its removal elsewhere must survive a crash.
+        // Collect the disks that hold a key without being its default disk, and flush them below. A later purge would skip those disks, so
+        // a crash must not bring the key back there.
         let mut elsewhere = 0;
         for key in keys {
             let claimants = self.claimant_mask(key);
@@ -56,7 +57,7 @@ impl Disks {
 
     /// Waits until all changes already queued on any disk are visible to lookups.
     pub async fn wait_for_changes(&self) -> Result<(), CacheError> {
-        // Changes are applied in order, and no object has this key.
+        // Discard a key that cannot exist, as a barrier. Changes are applied in order, so the discard completes after all earlier changes.
         let nothing = ["\0nothing".to_owned()];
         let work: Vec<_> = self.each().map(|disk| disk.discard(&nothing)).collect();
         run_concurrently(work).await.map(drop)
@@ -93,7 +94,7 @@ impl Disks {
         for disk_keys in join_all(work).await {
             keys.append(&mut disk_keys?);
         }
-        // This sort merges runs that are in order already.
+        // Each disk's keys are already sorted, so the stable sort only has to merge those runs.
         keys.sort();
         keys.dedup();
         keys.truncate(at_most);

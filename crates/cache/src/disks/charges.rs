@@ -1,5 +1,5 @@
-//! Divides a keep's reserved bytes among the disks. Each disk reserves the bytes that it already stores, and the rest is reserved on disks
-//! with room.
+//! Divides the space reserved by a keep (an exemption from eviction) among the disks. Each disk reserves the bytes that it already stores,
+//! and the rest is reserved on disks with room.
 use std::collections::BTreeMap;
 
 use super::set::DiskSlot;
@@ -9,10 +9,10 @@ use crate::format::keep::Keep;
 /// The page size for listing keys.
 const KEYS_PER_PAGE: usize = 1024;
 
-/// A byte count for each stem (a key prefix that a keep protects).
+/// Maps each key prefix ("stem") that is protected from eviction to the bytes reserved for it.
 pub(super) type StemBytes = BTreeMap<String, u64>;
 
-/// The share of a keep's bytes that one disk reserves.
+/// One disk's share of the space that a `Keep` reserves for objects protected from eviction.
 #[derive(Debug)]
 pub(super) struct DiskCharge {
     pub(super) stems: StemBytes,
@@ -20,7 +20,7 @@ pub(super) struct DiskCharge {
     pub(super) claimed: u64,
     capacity: u64,
     limit: u64,
-    /// The additional bytes that this disk can reserve for keeps.
+    /// How many more bytes this disk can reserve for objects protected from eviction.
     room: u64,
 }
 
@@ -69,8 +69,8 @@ pub(super) fn stems_of(keep: &Keep) -> StemBytes {
     stems
 }
 
-/// Distributes the `wanted` bytes that are not stored yet among `disks`, and returns whether they all fit. Bytes that do not fit are
-/// reserved anyway if `charges_excess` is true.
+/// Reserves space on `disks` for data that is not stored yet, and returns whether it all fits. `wanted` gives the total bytes for each key
+/// prefix. Bytes that do not fit are reserved anyway if `charges_excess` is true.
 pub(super) fn distribute_unstored(
     disks: &mut [DiskCharge],
     wanted: &StemBytes,
@@ -81,7 +81,8 @@ pub(super) fn distribute_unstored(
         wanted.iter().map(|(stem, bytes)| (stem, bytes.saturating_sub(held(stem)))).collect();
     let total = sum(missing.iter().map(|(_, bytes)| *bytes));
     let fits = total <= sum(disks.iter().map(|disk| disk.room));
-    // Slices on all disks are read faster, but chance decides where each goes. So every disk must have room for all of them.
+    // Spreading a body's slices over all disks makes reads faster. Their placement is random, so spread them only if every disk has ample
+    // room for the whole amount.
     let is_ample = disks.iter().all(|disk| disk.room.saturating_sub(total) > disk.limit / 4);
     for (stem, bytes) in missing {
         let roomiest = disks.iter_mut().max_by_key(|disk| disk.room);
@@ -123,7 +124,8 @@ async fn sum_stored_bytes(slot: &DiskSlot, stem: &str, at_most: u64) -> Result<u
         for key in &keys {
             bytes += slot.cache.find_expired(key, false).await?.map_or(0, |object| object.len());
         }
-        // While the keys are being collected after a crash, the last charge is the best guess.
+        // The sorted key list is unavailable while it is rebuilt after a crash. In that case, use the disk's current reservation as an
+        // estimate.
         let Some(next) = slot.cache.sorted_keys(&prefix, after.as_deref(), KEYS_PER_PAGE).await
         else {
             return Ok(slot.claim_for(stem).max(bytes).min(at_most));

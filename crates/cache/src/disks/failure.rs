@@ -9,8 +9,8 @@ use super::membership::format_with_source;
 use super::set::{DiskSlot, Disks};
 use crate::error::CacheError;
 
-/// The number of consecutive failed health checks after which a disk is taken out of service. That loses the disk's objects, except kept
-/// ones, so the threshold is high enough to tolerate brief faults.
+/// The number of consecutive failed health checks after which a disk is taken out of service. The threshold is high so that brief faults
+/// are tolerated, because a removed disk loses all objects that are not protected from eviction.
 pub(super) const MAX_FAILED_CHECKS: u32 = 30;
 /// A disk fails its health check if an operation has been pending for this long, plus one second per consecutive failed check.
 const STALL_THRESHOLD: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ impl Disks {
         }
         let work: Vec<_> = slots.iter().map(|slot| check_health(slot)).collect();
         let outcomes = join_all(work).await;
-        // If all fail, the cause is one that they share, such as a frozen file system.
+        // Count a failure only if another disk is healthy. If all disks fail, they share a cause, such as a frozen file system.
         let is_any_well = outcomes.iter().any(Result::is_ok);
         let mut failed = Vec::new();
         for (slot, outcome) in slots.into_iter().zip(outcomes) {
@@ -68,14 +68,15 @@ impl Disks {
 /// were dropped from the index since the last flush.
 async fn check_health(slot: &DiskSlot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
-    // One operation must stay unfinished through all checks. A disk that is only slow finishes each of them.
+    // Raise the threshold by one second per failed check, so that the checks keep failing only if the same operation stays stuck. A disk
+    // that is merely slow will pass.
     let failed = Duration::from_secs(slot.failed_checks.load(Ordering::Relaxed).into());
     if watch.is_stalled(STALL_THRESHOLD + failed) {
         return Err(CacheError::Stalled);
     }
     let errors = slot.catalog().counters.io_errors.read();
     if errors != slot.flushed_errors.load(Ordering::Relaxed) {
-        // Before the flush, which marks the errors as dealt with.
+        // Test a read before flushing, because a successful flush marks the errors as handled and the test would not be repeated.
         watch.limit(STALL_THRESHOLD, || probe(slot)).await?;
     } else if !slot.has_unflushed_drops() {
         return Ok(());
@@ -89,7 +90,7 @@ async fn probe(slot: &DiskSlot) -> Result<(), CacheError> {
     let reads = engine.reads.clone();
     let job = engine.disk.blocking.run(move || reads.probe_disk());
     match job.await.ok_or(CacheError::Closed)? {
-        // A lack of buffers is no fault of the disk.
+        // Ignore a failed buffer allocation, because it does not indicate a disk fault.
         Err(source) if source.kind() != io::ErrorKind::OutOfMemory => {
             Err(engine.disk.io_error("reading the superblock", source))
         }

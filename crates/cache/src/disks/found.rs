@@ -23,7 +23,7 @@ impl FoundDisk {
         is_one_of_several: bool,
     ) -> Result<Self, CacheError> {
         let path = builder.path.clone();
-        // Otherwise a file in memory would be made in the place of a device that is gone.
+        // Fail if the device is missing. Opening its path would create a regular file under `/dev`, which is backed by memory.
         if is_one_of_several
             && path.starts_with("/dev")
             && !path.starts_with("/dev/shm")

@@ -1,4 +1,5 @@
-//! Keeps in a multi-disk cache. Each disk stores the whole keep record, but reserves only its share of the bytes.
+//! Manages keeps (records that protect objects from eviction) in a multi-disk cache. Each disk stores the whole record, but reserves only
+//! its share of the bytes.
 use super::charges::{DiskCharge, distribute_unstored, stems_of};
 use super::set::{DiskSlot, Disks, run_concurrently};
 use crate::cache::RawDiskCache;
@@ -10,9 +11,9 @@ impl Disks {
         self.put_keep(keep, true).await
     }
 
-    /// Replaces a [`Keep`] without enforcing the size limit, so that a purge can update it even while a missing disk lowers that limit.
-    /// `keep` must not reserve more than was granted before. Also call this to redistribute the reserved space among the disks once the
-    /// objects are stored, and after a disk joins or leaves.
+    /// Replaces a [`Keep`] (a record that protects objects from eviction), and redistributes its reserved space among the disks. Call this
+    /// once the objects are stored, and after a disk joins or leaves. The size limit is not enforced, so that a purge can update the record
+    /// even while a missing disk lowers that limit. `keep` must not reserve more space than before.
     pub async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
         self.put_keep(keep, false).await
     }
@@ -27,7 +28,8 @@ impl Disks {
         Ok(was_kept)
     }
 
-    /// Reads the keep `name` from the first disk that has it. The byte counts in the result are only that disk's share.
+    /// Reads the eviction protection record `name` from the first disk that has it. The reserved sizes in the result are only that disk's
+    /// share.
     pub async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
         let disks: Vec<&RawDiskCache> = self.each().collect();
         let mut outcome = Ok(None);
@@ -76,7 +78,8 @@ impl Disks {
         self.first().info().region_size
     }
 
-    /// Computes how many bytes count against [`Self::keep_limit`] when `len` body bytes are kept, including headers and padding.
+    /// Computes the disk space needed to protect a body of `len` bytes from eviction, including headers and padding. This amount counts
+    /// against [`Self::keep_limit`].
     pub fn claim_of(region_size: u64, len: u64) -> u64 {
         crate::state::keeps::KeepLimits::footprint_in(region_size, len).bytes
     }
@@ -94,7 +97,7 @@ impl Disks {
     }
 
     async fn put_keep(&self, keep: Keep, may_refuse: bool) -> Result<(), CacheError> {
-        // A task, so that a caller that leaves does not leave some disks with a keep that another one refuses.
+        // Run the update in a separate task, so that it completes or rolls back on all disks even if the caller is cancelled.
         let disks = self.clone();
         let keeping = tokio::spawn(async move {
             let before = disks.kept_until_ms();
@@ -126,7 +129,7 @@ impl Disks {
             }
             let limit = match slot.cache.keep_limit() {
                 _ if !may_refuse || charge.total() <= charge.claimed => u64::MAX,
-                // Objects that are stored already do not lie quite evenly.
+                // The total fits, so let this disk exceed its limit by an eighth. Stored objects are not spread evenly over the disks.
                 limit if fits => limit + limit / 8,
                 limit => limit,
             };
@@ -134,7 +137,8 @@ impl Disks {
                 undo(&keep.name, changed).await;
                 return Err(scale_to_all_disks(error, capacity, slot.capacity()));
             }
-            // An unreadable keep cannot be put back, and a release would leave its objects to eviction.
+            // Roll this disk back later only if its previous record was readable. The only other way to undo the change is to delete the
+            // record, which would expose its objects to eviction.
             if let Ok(earlier) = earlier {
                 changed.push((&slot.cache, earlier));
             }

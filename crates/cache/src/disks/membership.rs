@@ -37,8 +37,8 @@ impl Disks {
         Self::open_with(builders, witness, rank, DiskPolicy::default()).await
     }
 
-    /// Opens several disks as one cache. A disk that missed changes while it was absent loses all but its kept objects. Missing or failing
-    /// disks are skipped, as long as one disk works.
+    /// Opens several disks as one cache. A disk that missed changes while it was absent loses all objects that are not protected from
+    /// eviction. Missing or failing disks are skipped, as long as one disk works.
     ///
     /// `witness` is the path of a file with an extra copy of the list of member disks. It reveals an outdated disk even if no other disk is
     /// present. The returned `bool` is true if the first disk is the same as in the previous run.
@@ -65,7 +65,7 @@ impl Disks {
             && builders
                 .iter()
                 .any(|builder| !builder.format && builder.clock.now_ms() < witnessed.kept_until_ms);
-        // Before new files are made below an empty mount point.
+        // Check for missing disks before opening them, because opening would create new cache files under an empty mount point.
         if needs_successor && !paths.iter().any(|path| path.exists()) {
             return Err(missing_disks_error(&witness));
         }
@@ -74,7 +74,8 @@ impl Disks {
         for roster in found.iter().filter_map(|disk| disk.roster.as_ref()) {
             known.merge(roster);
         }
-        // The witness of a single disk only tells of its keeps.
+        // Ignore the external copy of the disk list if there has only ever been one disk. In that case, the file only records when eviction
+        // protection ends.
         if is_several || witnessed.members.len() + witnessed.departed.len() > 1 {
             known.merge(&witnessed);
         }
@@ -122,7 +123,8 @@ impl Disks {
         Ok((disks, is_same_first))
     }
 
-    /// Adds a disk to the running cache, unless it is already in use. A disk that was a member before loses all but its kept objects.
+    /// Adds a disk to the running cache, unless it is already in use. A former member disk loses all objects that are not protected from
+    /// eviction.
     ///
     /// # Errors
     /// Fails if the disk cannot be opened or cannot join the cache. If the disk is already listed as unavailable, the error is only logged.
@@ -192,7 +194,8 @@ impl Disks {
         if is_stranger {
             found.check_erasable()?;
         }
-        // A purge of a kept object changes its keep first, so it waits until this disk takes part.
+        // Lock the `Keep` records until this disk has joined. Purging a protected object updates its record first, so the disk cannot miss
+        // such a purge.
         let _keeping = self.0.keeping.lock().await;
         let keeps = read_keeps(self.active().collect()).await?;
         let reception = JoinContext { keeps: &keeps, purges, policy };
@@ -204,7 +207,8 @@ impl Disks {
         reception.copy_keeps(&slot).await?;
         let next =
             roster.with_members(self.active().map(|member| member.id).chain([slot.id]).collect());
-        // The others first. A disk that they do not know would not be missed, and must not take itself for a member.
+        // Write the new membership list to the existing disks first. The new disk must not record itself as a member before they know of
+        // it, because they would not notice its absence.
         self.write_roster(self.arrangement(), &next).await?;
         slot.cache.zero_copy().set_config(self.zero_copy(None).config());
         if keys.is_empty() {
@@ -213,7 +217,8 @@ impl Disks {
             *roster = next;
             return Ok(());
         }
-        // It learns its new number last, so that a start after a crash compares its keys with those of the others again.
+        // Write the disk's new ID to it last. If the node crashes before that, the disk still counts as outdated, so startup checks it for
+        // duplicate keys again.
         let before = self.arrangement();
         self.join_with_keys(slot, keys).await?;
         *roster = next;
@@ -271,7 +276,8 @@ async fn open_all(
     policy: DiskPolicy,
 ) -> Result<(Vec<FoundDisk>, Faults), CacheError> {
     let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
-    // Files on one file system would each take their share of the same free space.
+    // Open the disks one at a time if any is sized as a percentage. Files opened concurrently on one file system would all count the same
+    // free space.
     let is_in_turn = builders.iter().any(|builder| builder.size_share.is_some());
     let memory = MemoryPools::new()?;
     let work: Vec<_> = builders
@@ -316,12 +322,12 @@ fn is_disk_failure(path: &Path, error: &CacheError) -> bool {
     match error {
         CacheError::Io { source, .. } => {
             use io::ErrorKind::{OutOfMemory, PermissionDenied, WouldBlock};
-            // These are limits of the process.
+            // Missing permissions and exhausted resources are problems of this process, not of the disk.
             !matches!(source.kind(), PermissionDenied | WouldBlock | OutOfMemory)
                 && !crate::sys::file::is_out_of_descriptors(source)
         }
         CacheError::Damaged { .. } => true,
-        // The mount point of a missing disk lies on a smaller one.
+        // Lack of space for a new file suggests that its disk is not mounted, so the path leads to a smaller file system.
         CacheError::DiskFull { .. } => !path.exists(),
         _ => false,
     }
@@ -341,12 +347,12 @@ async fn write_roster_to_departed(found: &[FoundDisk], known: &Roster) {
     let departed = found.iter().filter(|disk| known.departed.contains(&disk.slot.id));
     let next_roster = known.with_members(found.iter().map(|disk| disk.slot.id).collect());
     let work: Vec<_> = departed.map(|disk| write_roster_to(&disk.slot, &next_roster)).collect();
-    // A disk that fails here gets a new number next, or fails again.
+    // Errors can be ignored, because the next step either gives the disk a new ID or fails on it again.
     drop(join_all(work).await);
 }
 
-/// Removes stale objects from the `outdated` disks, and copies the current keeps to all disks. Returns the usable disks in their original
-/// order, and adds failing disks to `faults`.
+/// Removes stale objects from each disk whose flag in `outdated` is set, and copies the current eviction protection records to all disks.
+/// Returns the usable disks in their original order, and adds failing disks to `faults`.
 async fn bring_up_to_date(
     found: Vec<FoundDisk>,
     outdated: &[bool],
@@ -382,7 +388,8 @@ async fn write_roster_to_all(
     mut roster: Roster,
     faults: &mut Faults,
 ) -> Roster {
-    // Members first, or a disk that has been alone, for the reason given in `admit`.
+    // Write to existing members first, then to disks that hold objects. A new disk must not record itself as a member before they know of
+    // it, because they would not notice its absence.
     let members = roster.members.clone();
     let order = |slots: &[DiskSlot]| {
         let mut order: Vec<usize> = (0..slots.len()).collect();

@@ -7,9 +7,9 @@
 //! 2. **No change is made without a disk before the others have recorded that it has left** (`roster.rs`, `membership.rs`). If it
 //!    returns, it loses all but what the keeps vouch for (`verdict.rs`, `returning.rs`).
 //!
-//! The head of a sliced body has a *spare* on the next disk in rank. The spare is removed durably before the key changes and is made
-//! again afterwards, so no crash leaves two versions. Purges of many objects go to all disks (`all_keys.rs`), and each disk has every
-//! keep.
+//! The headers of a large response have a backup copy (a *spare*) on the next disk in the key's placement order. The spare is removed
+//! durably before the key changes and is recreated afterwards, so no crash leaves two versions. Purges of many objects go to all disks
+//! (`all_keys.rs`), and every disk stores all `Keep` records.
 mod all_keys;
 mod charges;
 mod failure;

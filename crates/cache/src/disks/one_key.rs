@@ -1,8 +1,8 @@
 //! Writes and removals of a single key in a multi-disk cache.
 //!
-//! The *home* of a key is the disk that ranks highest among those that have it or an upload of it. All changes go there. A *spare* is a
-//! copy of an object without a body, on a disk of lower rank. It is removed durably before the key changes, so both always have the same
-//! version, also after a crash between the writes of two disks.
+//! All changes to a key go to its *home*: the highest-ranked disk that stores the key or is uploading it. A *spare* is a backup copy of a
+//! metadata-only object on a lower-ranked disk. The spare is removed durably before the key changes, so the two disks never hold different
+//! versions, even after a crash.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,7 +37,7 @@ impl Disks {
             return Box::pin(self.writer_on_home_disk(limit, key, len, options)).await;
         };
         let writer = only.writer_up_to(limit, key, len, options).await?;
-        // A second disk may have joined and got the key, before this upload was there to be seen.
+        // Check for a race: a second disk may have joined and accepted the same key before this upload was registered.
         if self.single_disk().is_none() && self.place(key).others != 0 {
             return Err(CacheError::NoSpace { len: len.unwrap_or(0) });
         }
@@ -54,7 +54,7 @@ impl Disks {
         let key = &object.meta().key;
         let placed = self.place(key);
         let home = &placed.home.cache;
-        // A renewal that is bound to fail must not cost the spare.
+        // Reject an outdated `object` now, so that an update that is certain to fail does not remove the key's backup copy.
         if !placed.home.has_opened(object)
             || placed.others != 0 && !home.is_current(&object.known())
         {
@@ -163,12 +163,13 @@ impl Disks {
         let by_rank = self.home_disk(key, claimants);
         let home = if claimants == 0 { self.home_of_kept(key).unwrap_or(by_rank) } else { by_rank };
         let upload = home.catalog().rules.begin_upload(home.catalog().hash(key));
-        // A key that was discarded where it ranks highest may come back there after a crash.
+        // Also remove the key from its highest-ranked disk, if that is not `home`. An unflushed removal on that disk could be undone by a
+        // crash.
         Placed { home, others: (claimants | by_rank.bit) & !home.bit, _upload: upload }
     }
 
-    /// Chooses the disk for a new kept object, among the disks on which a keep has reserved space for `key`. Returns `None` if no disk has
-    /// such a reservation.
+    /// Chooses the disk for a new object that is protected from eviction. Only disks with space reserved for `key` are candidates. Returns
+    /// `None` if there are none.
     fn home_of_kept(&self, key: &str) -> Option<&DiskSlot> {
         let claims = self
             .active()
@@ -184,7 +185,7 @@ impl Disks {
         for slot in self.slots_in(placed.others) {
             let hash = slot.catalog().hash(key);
             slot.catalog().rules.purge_uploads(hash);
-            // Flushed, and not reported.
+            // Use `Overdue` as the cause, because it flushes the journal without notifying observers.
             let change = IndexChange::Remove {
                 hash,
                 current: ExpectedExtent::Any,
@@ -204,7 +205,8 @@ impl Disks {
         if is_changing || self.claimant_mask(key) != home.bit {
             return None;
         }
-        // In this order: a purge that begins later covers the upload, and one that has ended has hidden the object.
+        // Register the upload before checking for purges, so that no purge is missed. A later purge applies to the upload, and a finished
+        // purge makes `is_current` fail.
         let upload = other.catalog().rules.begin_upload(other.catalog().hash(key));
         let is_current =
             !self.0.purges.covers(object.meta()) && home.cache.is_current(&object.known());

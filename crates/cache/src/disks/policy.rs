@@ -15,9 +15,9 @@ use crate::read::Object;
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct DiskPolicy {
-    /// Builds the predicate that selects which objects survive when a disk rejoins the cache. The arguments are the [`Keep`] records on
-    /// that disk and the current records. By default, objects survive if their keep's `note` is unchanged. An absent disk misses purges, so
-    /// a caller that purges a kept object must first change its keep.
+    /// Builds the predicate that selects which objects survive when a disk rejoins the cache. The arguments are the disk's old [`Keep`]
+    /// records (exemptions from eviction) and the current records. By default, an object survives if its record's `note` is unchanged.
+    /// Callers must therefore change the record before purging a protected object, or an absent disk could bring the object back.
     pub spared: fn(&[Keep], &[Keep]) -> SpareTest,
     /// Returns whether an object is only a placeholder for a missing object. If a returning disk has the real object, that object replaces
     /// the placeholder although it is older.

@@ -19,7 +19,7 @@ pub(super) struct PendingPurges {
 struct UnderWay {
     number: u64,
     what: Purge,
-    /// The disks that have not applied the purge.
+    /// The IDs of the disks that have not applied the purge yet.
     sources: Vec<u64>,
 }
 

@@ -17,7 +17,7 @@ use crate::format::keep::Keep;
 
 /// The state of the multi-disk cache that is needed to bring a joining disk up to date.
 pub(super) struct JoinContext<'a> {
-    /// The current keeps, which the joining disk must adopt.
+    /// The cache's current eviction protection records, which are copied to the joining disk.
     pub(super) keeps: &'a [Keep],
     pub(super) purges: &'a Arc<PendingPurges>,
     pub(super) policy: DiskPolicy,
@@ -57,8 +57,8 @@ impl JoinContext<'_> {
         Ok((disk, keys))
     }
 
-    /// Replaces the keeps on `slot` with the current keeps. Every disk stores all keeps, because it may be the only disk present when an
-    /// outdated disk returns.
+    /// Replaces the `Keep` records (exemptions from eviction) on the disk `slot` with the current ones. Every disk needs all records,
+    /// because it may be the only up-to-date disk when an outdated disk returns.
     pub(super) async fn copy_keeps(&self, slot: &DiskSlot) -> Result<(), CacheError> {
         for keep in self.keeps {
             if !slot
@@ -83,7 +83,7 @@ impl JoinContext<'_> {
     }
 }
 
-/// Reads the keeps of all `slots`, sorted and deduplicated by name.
+/// Reads the eviction protection records from the disks in `slots`, sorted and deduplicated by name.
 pub(super) async fn read_keeps(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, CacheError> {
     let mut keeps = BTreeMap::new();
     for slot in slots {

@@ -17,7 +17,7 @@ const MAX_DEPARTED: usize = 400;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Roster {
-    /// The value of [`super::Disks::secret`].
+    /// The cache's random secret, as returned by [`super::Disks::secret`].
     pub(super) secret: [u8; 16],
     /// The IDs of the disks in use, in order.
     pub(super) members: Vec<u64>,
@@ -25,8 +25,8 @@ pub(super) struct Roster {
     pub(super) departed: Vec<u64>,
     /// The ID of the disk that stores this copy of the list. `None`: the disk still has the ID that it got when it was formatted.
     pub(super) disk_id: Option<u64>,
-    /// When the last keep expires, in milliseconds since the Unix epoch, or 0 if there are no keeps. Set only in the copy that
-    /// [`Self::write_file`] stores outside the disks.
+    /// When the last protection from eviction expires, in milliseconds since the Unix epoch, or 0 if no object is protected. Set only in
+    /// the copy that [`Self::write_file`] stores outside the disks.
     pub(super) kept_until_ms: u64,
 }
 
@@ -51,7 +51,8 @@ impl Roster {
         self.members.contains(&id) || self.departed.contains(&id)
     }
 
-    /// Reads the roster from a disk's superblock. `None`: the disk has never been in a set. Blocks.
+    /// Reads the list of member disks from a disk's superblock. Returns `None` if the disk has never been part of a multi-disk cache.
+    /// Blocks.
     pub(super) fn read(cache: &RawDiskCache) -> Result<Option<Self>, CacheError> {
         let read = read_superblock(cache).and_then(|superblock| {
             let bytes = Some(superblock.roster).filter(|bytes| !bytes.is_empty());
@@ -60,7 +61,7 @@ impl Roster {
         read.map_err(|source| cache.io_error("reading the list of disks", source))
     }
 
-    /// Replaces the roster on a disk durably. Blocks.
+    /// Durably writes this list of member disks to the superblock of `cache`. Blocks.
     pub(super) fn write(&self, cache: &RawDiskCache) -> Result<(), CacheError> {
         let disk = &cache.engine().disk;
         let written = read_superblock(cache).and_then(|superblock| {
@@ -72,8 +73,8 @@ impl Roster {
 
     /// Reads the copy of the disk list that [`Self::write_file`] wrote. Blocks.
     ///
-    /// Returns `Ok(None)` if the file is missing. A failed read is logged and counts the same, because the file may lie on a broken disk
-    /// that the node must start without.
+    /// Returns `Ok(None)` if the file is missing. A read error is logged and also returns `Ok(None)`, because the node must be able to
+    /// start even if the file's disk is broken.
     pub(super) fn read_file(path: &Path) -> Result<Option<Self>, FormatError> {
         match std::fs::read(path) {
             Ok(bytes) => Self::decode_file(&bytes).map(Some),
@@ -101,7 +102,8 @@ impl Roster {
         path.ancestors().skip(1).take(2).try_for_each(crate::sys::file::sync_folder)
     }
 
-    /// The checksum that the file has in place of `secret`, where earlier releases ignore it.
+    /// Computes the checksum of all fields except `secret`. The external copy of the disk list stores it in the `secret` field, which older
+    /// releases ignore in that file.
     fn checksum(&self) -> [u8; 16] {
         u128::from(crc32c(&self.encode()[self.secret.len()..])).to_le_bytes()
     }

@@ -42,7 +42,8 @@ impl Disks {
         let Some((_, slot)) = stored.next() else {
             return self.first().send_verified(None, socket, slices, way);
         };
-        // A disk would take the mapped bytes of another one for plain memory, and send them unverified.
+        // Stop before the first slice that belongs to a different disk. This disk would mistake that slice for ordinary memory, and send it
+        // unverified.
         let end =
             stored.find(|(_, other)| other.bit != slot.bit).map_or(slices.len(), |entry| entry.0);
         let object = object.filter(|object| slot.has_opened(object));

@@ -1,4 +1,4 @@
-//! The disks of a set, and which of them has a key.
+//! The state of a multi-disk cache, and the lookup of the disk that stores a key.
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -49,7 +49,7 @@ pub(super) struct DiskSetState {
     pub(super) secret: [u8; 16],
     /// The list of current and former member disks. Locked while a disk joins or leaves.
     pub(super) roster: tokio::sync::Mutex<Roster>,
-    /// Serializes changes to keeps, because each change must be applied to every disk.
+    /// Serializes changes to `Keep` records (exemptions from eviction), because each change must be applied to every disk.
     pub(super) keeping: tokio::sync::Mutex<()>,
     /// The path of a file with an extra copy of the list of member disks.
     pub(super) witness: Option<PathBuf>,
@@ -224,7 +224,7 @@ impl Disks {
         self.watch_active();
     }
 
-    /// Stops using the disks of `mask`, which must leave at least one in use.
+    /// Takes the disks in the bit mask `mask` out of service. At least one other disk must remain in use.
     pub(super) fn leave(&self, mask: u64) {
         self.0.active.fetch_and(!mask, Ordering::SeqCst);
         self.watch_active();
@@ -293,7 +293,7 @@ impl Disks {
 
 impl DiskSlot {
     pub(super) fn new(cache: RawDiskCache, source: u64) -> Self {
-        // No key holds a NUL, so this hash tells nothing about those of keys.
+        // Derive the seed from a string that cannot be a key, because it contains NUL. The seed then reveals no real key's hash.
         let seed = cache.engine().catalog.hash("\0disk");
         Self {
             seed,
@@ -321,7 +321,7 @@ impl DiskSlot {
         self.cache.info().capacity
     }
 
-    /// The bytes that keeps reserve on this disk for the key prefix that covers `key`, or 0 if no keep covers `key`.
+    /// Returns the bytes reserved on this disk for the eviction-protected key prefix that covers `key`, or 0 if there is no such prefix.
     pub(super) fn claim_for(&self, key: &str) -> u64 {
         let catalog = self.catalog();
         let Some(table) = catalog.keep_table() else {

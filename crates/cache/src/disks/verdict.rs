@@ -1,4 +1,5 @@
-//! Decides at startup which disks are up to date and which keeps are valid. Changes nothing.
+//! Decides at startup which disks are up to date, and which keeps (records that protect objects from eviction) are valid. Writes nothing to
+//! the disks.
 use std::cmp::Reverse;
 use std::path::Path;
 
@@ -22,8 +23,8 @@ impl RosterEvidence<'_> {
         self.known.departed.contains(&disk.slot.id)
     }
 
-    /// Whether `found` includes a disk that was in use before the restart, or an up-to-date disk whose membership list names such a disk.
-    /// The second case covers a disk that got a new ID while the node used another data directory.
+    /// Whether the disks in `found` continue the previous run's cache. True if one of them was a member in that run, or is up to date and
+    /// lists such a member. The second case covers a disk that got a new ID while the node used another data directory.
     pub(super) fn has_successor(&self, found: &[FoundDisk]) -> bool {
         let continues = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.has_in_roster(id)
@@ -32,7 +33,8 @@ impl RosterEvidence<'_> {
     }
 
     /// Chooses the reference disk, whose membership list decides which other disks belong to the cache. Prefers a member from the previous
-    /// run, then a disk with keeps, then the disk that lists the most other disks in `found`. Empty and departed disks are never chosen.
+    /// run, then a disk with objects protected from eviction, then the disk that lists the most other disks in `found`. Empty and departed
+    /// disks are never chosen.
     pub(super) fn choose_anchor<'a>(&self, found: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
         let used = found
             .iter()
@@ -77,7 +79,8 @@ impl RosterEvidence<'_> {
             return Err(missing_disks_error(self.witness));
         }
         returned.extend(anchor);
-        // Each has run without the others. If they agree, none has seen a purge of a kept object.
+        // These disks were used separately, so compare their `Keep` records. Purging a protected object changes its record, so equal
+        // records mean that no disk has missed such a purge.
         let keeps = read_keeps(returned.pop().iter().map(|disk| &disk.slot).collect()).await?;
         for disk in returned {
             let disk_keeps = read_keeps(vec![&disk.slot]).await?;
@@ -96,8 +99,8 @@ impl RosterEvidence<'_> {
     }
 }
 
-/// Whether `disk` has seen every change that the departed disk `left` has seen. False if `disk` never knew `left`, or if their histories
-/// have diverged because `left` was used without one of `disk`'s members.
+/// Whether `disk` has every change that the former member disk `left` has. Returns `false` if `disk` has no record of `left`. Also returns
+/// `false` if `left` lists one of `disk`'s current members as departed, because the two were then used separately.
 fn has_all_changes_of(disk: &FoundDisk, left: &FoundDisk) -> bool {
     let mut missed = left.roster.iter().flat_map(|roster| &roster.departed);
     disk.roster.as_ref().is_some_and(|roster| {

@@ -44,7 +44,7 @@ pub(crate) enum IndexChange {
         upload: UploadTicket,
         /// The newly written parts of a large body, if any. Parts that are not in the index yet are committed together with the object.
         claim: Option<BodyClaim>,
-        /// Whether the new object takes over the body of the object that it replaces.
+        /// Whether this is a metadata-only update, which reuses the stored body of the replaced object.
         renews: bool,
     },
     /// Inserts parts of a large body before the object itself is committed. Also used for the cache's internal data.
@@ -92,8 +92,8 @@ impl IndexChange {
     }
 }
 
-/// Why an object is removed from the index. This determines whether the commit thread flushes the journal, updates counters and notifies
-/// observers. If callers notified observers themselves, events could be reordered, or lost on cancellation.
+/// Why an object is removed from the index. The commit thread uses the cause to decide whether to flush the journal, update counters and
+/// notify observers. That thread sends the notifications so that they stay in order and survive a cancelled caller.
 #[derive(Debug)]
 pub(crate) enum RemovalCause {
     /// Background cleanup after a prefix or tag purge. The purge itself is already durable, and observers were notified of it.

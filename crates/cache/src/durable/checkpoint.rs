@@ -1,8 +1,8 @@
 //! Writes checkpoints, alternately into two slots, while the cache is in use.
 //!
-//! A checkpoint is fuzzy: it records the head of the journal, then copies the index shard by shard while changes
-//! continue. Replaying the journal from the recorded block over the copy restores the index, because the last change to
-//! a key decides and the journal has every later change.
+//! A checkpoint is not an atomic snapshot. It records the journal's write position, then copies the index shard by shard while changes
+//! continue. Recovery replays the journal from that position on top of the copy. The result is correct because the journal has every later
+//! change, and the last change to a key wins.
 use std::io;
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use crate::format::location::Location;
 use crate::format::units::BLOCK_BYTES;
 use crate::segment::reserve::SegmentAllocator;
 
-/// Makes checkpoints of a large index less frequent when only use counts have changed. Such a checkpoint is delayed by
-/// `entries / ENTRIES_PER_ROUND` times [`CHECK_INTERVAL`].
+/// Throttles checkpoints that would only save access counts. Such a checkpoint is delayed by one [`CHECK_INTERVAL`] for every this many
+/// index entries, so a large index is written less often.
 const ENTRIES_PER_ROUND: u64 = 1 << 20;
 
 /// How often the checkpoint thread checks whether a checkpoint is needed, unless it is woken earlier.
@@ -50,10 +50,10 @@ pub(crate) fn run(durable: &DurableState) {
 /// Decides whether to write a checkpoint now. Updates `rounds`, the number of calls since the last checkpoint.
 fn should_checkpoint(durable: &DurableState, rounds: &mut u64) -> bool {
     let catalog = &durable.catalog;
-    // A checkpoint also drops the rules of purges whose sweep has ended, so it may be needed without any new change.
+    // A checkpoint may be needed even without new changes, because it also deletes the rules of completed purges.
     let is_needed = durable.committer.journal.needs_checkpoint()
         || !catalog.rules.swept_generations().is_empty();
-    // Marks of use are not journaled. Without them, a scan after a crash would evict the hot objects.
+    // Use counts are not journaled, so save them in an occasional checkpoint. If a crash lost them, a scan could evict the hot objects.
     let may_save_marks = is_needed || *rounds >= catalog.index.len() / ENTRIES_PER_ROUND;
     let is_wanted = may_save_marks && catalog.index.take_use_counts_changed() || is_needed;
     *rounds = if is_wanted { 0 } else { *rounds + 1 };
@@ -62,8 +62,7 @@ fn should_checkpoint(durable: &DurableState, rounds: &mut u64) -> bool {
 
 /// Writes a checkpoint while the cache is in use, overwriting the older of the two stored checkpoints.
 pub(crate) fn write(durable: &DurableState) -> io::Result<()> {
-    // The index may have parts whose record is not committed yet. If the process is killed, the next start searches for
-    // them.
+    // The index may contain body parts of unfinished uploads. Passing `true` makes recovery search for such orphaned parts after a crash.
     write_with(durable, true)
 }
 
@@ -77,7 +76,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     let journal = &durable.committer.journal;
     let number = journal.next_checkpoint();
     let start = journal.head();
-    // Read before the index is copied: the journal has the names of later objects.
+    // Read the sorted key index's write counter before copying the main index. Objects stored after this point are in the journal.
     let stored = durable.keys.stored();
     let swept = durable.catalog.rules.swept_generations();
     let (generation, rules) = durable.catalog.rules.snapshot();
@@ -129,7 +128,8 @@ fn snapshot_segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
         kind: segment.kind.code(),
         open: segment.open,
     };
-    // The journal before this checkpoint may have the freeing of a segment, so recovery must not find the segment here.
+    // Omit segments that are being freed. Their `SegmentFree` record may precede this checkpoint, in which case recovery would not replay
+    // it.
     let kept = space.map.segments().filter(|segment| !segment.freeing);
     (kept.map(entry).collect(), space.map.next_seq())
 }
@@ -165,7 +165,7 @@ impl Dump<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         if !self.buffer.is_empty() {
-            // The head takes the block before the first page.
+            // Add one block for the checkpoint header, which precedes the first page.
             let end = self.base + (self.page + 1) * BLOCK_BYTES;
             self.durable.disk.device.write_at(&self.buffer, end - self.buffer.len() as u64)?;
         }

@@ -144,8 +144,8 @@ impl Journal {
                 let what = "no checkpoint made room in the journal";
                 return Err(io::Error::new(io::ErrorKind::TimedOut, what));
             }
-            // Requested each time, because a checkpoint releases only the blocks before the previous one, and that may
-            // be none.
+            // Request a checkpoint on every iteration, because one may not be enough. A checkpoint frees only the blocks that precede the
+            // previous checkpoint.
             retention.wanted = true;
             retention.full = true;
             self.moved.notify_all();

@@ -65,7 +65,7 @@ const MAX_SUBMIT_BATCH: usize = 256;
 impl Committer {
     /// Creates the queue. Returns the handle, and the receiving end that [`super::commit::run`] drains.
     pub(crate) fn new(epoch: u64, resume: &ResumePoint) -> (Self, CommitQueue) {
-        // Twice the permits, because the background threads queue changes without a permit.
+        // Make the queue twice as large as the number of permits, because background threads queue changes without a permit.
         let (sender, receiver) = queue::bounded(2 * MAX_PENDING_CHANGES);
         let journal = Journal::new(epoch, resume);
         let permits = Arc::new(Semaphore::new(MAX_PENDING_CHANGES));
@@ -92,7 +92,7 @@ impl Committer {
     /// 64 changes.
     pub(crate) async fn commit_all(&self, changes: Vec<IndexChange>) -> Result<(), CacheError> {
         let together = u32::try_from(changes.len()).unwrap_or(u32::MAX);
-        // All permits at once. If callers took them one by one, several of them could wait for each other forever.
+        // Acquire all permits at once. Callers that acquired them one by one could each hold a few, and deadlock.
         let permits = self.permits.clone().acquire_many_owned(together).await;
         let mut permits = permits.map_err(|_| CacheError::Closed)?;
         let mut answers = Vec::with_capacity(changes.len());

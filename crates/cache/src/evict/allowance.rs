@@ -28,7 +28,7 @@ impl CopyAllowance {
     /// Tries to take `bytes` from the token bucket, to save an object from eviction by copying. `object_bytes` is the object's full size,
     /// and `uses` is its use count (0 to 3). Returns whether the copy is allowed.
     pub(super) fn try_spend(&mut self, bytes: u64, object_bytes: u64, uses: u64) -> bool {
-        // The less a copy promises, the more of the allowance it must leave to others.
+        // Reserve part of the bucket for hot objects. The lower an object's use count, the fuller the bucket must remain after its copy.
         let is_small = object_bytes < CHUNK_BYTES as u64;
         let leaves_percent = match uses {
             0 => return false,
@@ -36,7 +36,7 @@ impl CopyAllowance {
             1 | 2 => 75,
             _ => 0,
         };
-        // A few parts of a long body are always worth their copy, because all other parts depend on them.
+        // Always allow copying up to a quarter of an object, because losing those parts would make the rest of the body useless.
         let is_granted =
             bytes * 4 <= object_bytes || self.bytes >= bytes + self.full / 100 * leaves_percent;
         if is_granted {

@@ -39,16 +39,16 @@ impl<'a> Evacuator<'a> {
         Ok(Self { eviction, pack: PackBuffer::new(&eviction.disk, std::sync::Arc::default())? })
     }
 
-    /// Copies the extents in `turn.copies` to other segments, and updates the index. Kept objects go to dedicated segments. Other objects
-    /// go to the main eviction queue, except that compaction leaves large objects in their current queue. Extents are skipped if there is
-    /// no free space.
+    /// Copies the data listed in `turn.copies` to other segments, and updates the index. Objects protected from eviction go to dedicated
+    /// segments. Other objects go to the main eviction queue, except that compaction leaves large objects in their current queue. Data is
+    /// skipped if there is no free space.
     pub(super) fn run(&mut self, turn: &SegmentTurn<'_>) {
         let disk = &self.eviction.disk;
         let segment = &turn.segment;
         let compaction = turn.is_compaction;
         let failed_flushes = (!turn.kept.is_empty()).then(|| *disk.failed_flushes.lock());
-        // Small objects share blocks, and only one thread may write these. The packer writes those of new objects, so
-        // the copies go to another kind.
+        // Never copy small objects into a segment for new objects. Small objects share disk blocks, so each segment allows only one writer,
+        // and the packer thread writes those segments.
         let same = compaction && !segment.kind.is_small() && !segment.kind.is_kept();
         let kind = if same { segment.kind } else { segment.kind.to_main() };
         let mut copied = Vec::new();
@@ -59,7 +59,8 @@ impl<'a> Evacuator<'a> {
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
             }
         }
-        // A power failure could otherwise keep the move of a kept object, and lose its copy.
+        // Flush copies of protected objects before journaling their moves. A power failure could otherwise leave the index pointing to a
+        // copy that was never written.
         let flush = |()| failed_flushes.map_or(Ok(()), |failed| disk.flush_since(failed));
         if let Err(error) = self.pack.flush(&*disk.device).and_then(flush) {
             return tracing::warn!(%error, "live objects could not be copied forward; those that are not kept are evicted");
@@ -87,7 +88,8 @@ impl<'a> Evacuator<'a> {
         let version = Version { unit: from.unit(), seq: segment.seq };
         let must_stay = eviction.catalog.is_unevictable(hash, from);
         let Some(description) = eviction.reads.parse_header(&head, version) else {
-            // The owner of an internal extent notices that it is missing, and writes it again.
+            // Drop the entry, because its header is damaged. If it was internal data, the component that owns it will notice and rewrite
+            // it.
             eviction.catalog.forget_unreadable(hash, from);
             return Ok(None);
         };
@@ -98,11 +100,13 @@ impl<'a> Evacuator<'a> {
         let first_part =
             description.annex.divided.map(|divided| eviction.catalog.part_hash(divided.body, 0));
         if first_part.is_some_and(|part| eviction.catalog.index.find(part).is_none()) {
-            // It was renewed while its parts were evicted. Only a part evicts a record, so it would stay for good.
+            // Drop this header, whose body was evicted during a metadata update. Headers are evicted only along with a body part, so it
+            // would otherwise stay forever.
             eviction.catalog.drop_unusable(&description, from, Removal::Evicted);
             return Ok(None);
         }
-        // A compaction that leaves an extent behind counts as stuck, and live objects are evicted instead. The sweep follows the copy.
+        // Skip purged objects, except in a compaction, which must copy everything or fall back to evicting live objects. The purge's
+        // cleanup removes such a copy later.
         if !compaction && !must_stay && eviction.catalog.rules.is_purged(&description) {
             return Ok(None);
         }
@@ -112,7 +116,7 @@ impl<'a> Evacuator<'a> {
         } else {
             (description.extent_len.next_multiple_of(BLOCK_BYTES), eviction.disk.align)
         };
-        // Uses only free space. To wait for more would be a deadlock, because this thread is the reclaimer.
+        // Use only space that is already free. Waiting would deadlock, because this is the thread that frees space.
         let Some(held) = eviction.catalog.segments.try_reserve_leaving(0, kind, len, align) else {
             return Ok(None);
         };
@@ -151,7 +155,7 @@ impl<'a> Evacuator<'a> {
         }
         let owner =
             self.eviction.owner_of(description).filter(|owner| is_over(owner.description()));
-        // An object that was renewed meanwhile stays.
+        // The removal fails if the object's metadata was updated in the meantime. The object then does not count as expired.
         owner.is_some_and(|owner| {
             self.eviction.catalog.drop_unusable(
                 owner.description(),

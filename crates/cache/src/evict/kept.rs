@@ -1,4 +1,4 @@
-//! Finds the objects of a segment that keeps cover, and remembers the segments that are full of them.
+//! Finds the *kept* objects in a segment, which are protected from eviction, and tracks the segments that are full of them.
 //!
 //! The index holds only hashes, so eviction must read the keys from the object headers. A segment that is nearly full of kept objects is
 //! then *set aside*: eviction skips it without reading it, until one of its *stems* (kept key prefixes) is released or removals have made
@@ -14,25 +14,27 @@ use crate::state::catalog::Catalog;
 use crate::state::description::Description;
 use crate::state::keeps::{Footprint, KeepTable};
 
-/// Eviction skips a segment with kept objects if compacting it would free at most `segment size / SET_ASIDE_DIVISOR` bytes.
+/// Eviction skips a segment that holds protected objects if compacting it would free at most `segment size / SET_ASIDE_DIVISOR` bytes.
 const SET_ASIDE_DIVISOR: u64 = 16;
 
-/// The segments that are set aside, which eviction skips because they are nearly full of kept objects.
+/// Tracks the segments that eviction skips because they are nearly full of kept (unevictable) objects.
 pub(super) struct KeptSegments<'a> {
     catalog: &'a Catalog,
     /// The keeps (eviction exemptions) as of the last [`Self::reload_keeps`] call, or `None` if there were no keeps.
     table: Option<Arc<KeepTable>>,
     by_leader: HashMap<u32, KeptContent>,
-    /// Maps the hash of each kept key prefix to the space ([`Self::weight`]) that its objects use in segments excluded from eviction.
+    /// The space that each protected key prefix uses in the segments that eviction skips. Keyed by the prefix's hash, and measured by
+    /// [`Self::weight`].
     weights: HashMap<u64, u64>,
-    /// The total space that kept key prefixes use beyond their allowances: the sum of [`Self::excess_of`].
+    /// The total space by which protected key prefixes exceed their allowances (about 125 % of their declared sizes). This is the sum of
+    /// [`Self::excess_of`].
     excess: u64,
-    /// The total space by which kept key prefixes exceed their declared sizes, counting only the tolerated margin (about 25 %) of each.
-    /// Zero until [`Self::lower_excess_tolerance`] computes it because the cache is out of space.
+    /// Each protected key prefix may exceed its declared size by a margin of about 25 %. This is the total space used within those margins.
+    /// It stays zero until the cache runs out of space and [`Self::lower_excess_tolerance`] computes it.
     used_margins: u64,
 }
 
-/// The kept objects of one segment.
+/// A summary of the kept (unevictable) objects in one segment.
 #[derive(Debug, Default)]
 pub(super) struct KeptContent {
     /// `(prefix hash, space used in this segment)` for each kept key prefix. Space is measured by [`KeptSegments::weight`].
@@ -74,17 +76,19 @@ impl<'a> KeptSegments<'a> {
         self.forget_maybe_unkept(&released);
     }
 
-    /// Lowers the tolerance for kept key prefixes that use far more space than they declared, so that their segments can be evicted again.
-    /// Called when a writer is waiting and no space can be freed. Does nothing unless kept objects nearly fill the file.
+    /// Makes segments evictable again if their protected key prefixes use far more space than was declared. Called when a writer is waiting
+    /// and no space can be freed. Does nothing unless protected objects nearly fill the file.
     pub(super) fn lower_excess_tolerance(&mut self) {
-        // Readers that pin all other segments are no reason to give up an object.
+        // Act only if protected objects really fill the file. Space may also be short because readers pin the other segments, which does
+        // not justify evicting a protected object.
         if self.excess > self.catalog.max_kept_bytes() / 16 && self.is_nearly_filling_file() {
             self.used_margins = self.sum_of_margins();
             self.forget_maybe_unkept(&HashSet::new());
         }
     }
 
-    /// Whether segments excluded from eviction take more than 5/6 of the file, which is well above the 3/4 that keeps may reserve.
+    /// Whether segments excluded from eviction take more than 5/6 of the file. That is well above the 3/4 that may be reserved for
+    /// protected objects.
     fn is_nearly_filling_file(&self) -> bool {
         let map = &self.catalog.segments.space.lock().map;
         let segments = self.by_leader.keys().filter_map(|leader| map.segment(*leader));
@@ -101,7 +105,7 @@ impl<'a> KeptSegments<'a> {
 
     fn forget_maybe_unkept(&mut self, released: &HashSet<u64>) {
         let is_overrun = self.excess > self.tolerated_excess();
-        // Changes of keeps wait for the reclaimer, so it looks at all segments only if one may be affected.
+        // Skip the scan of all segments if none can be affected, because updates to `Keep` records wait for this thread.
         if released.is_empty() && !is_overrun && self.table.is_some() {
             return;
         }
@@ -118,10 +122,11 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// Finds the kept objects in the segment that is being evicted, and marks them in `turn` as required to survive.
+    /// Finds the kept (unevictable) objects in the segment that `turn` is freeing, and marks them to be copied out. Returns the space that
+    /// they use.
     ///
-    /// A kept key prefix may use more space than was declared while the overall limit on keeps has room. Beyond that, its further objects
-    /// are not protected, because they could otherwise fill the cache permanently.
+    /// A protected key prefix may exceed its declared size while the cache-wide limit on protected space has room. Beyond that limit, its
+    /// remaining objects can be evicted, so that they cannot fill the cache permanently.
     pub(super) fn protect_kept(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
         self.forget(turn.segment.first);
         let catalog = self.catalog;
@@ -142,7 +147,8 @@ impl<'a> KeptSegments<'a> {
             let weight = self.weight(footprint);
             let before = self.weight_of(stem) + stems.get(&stem).unwrap_or(&0);
             let more = self.excess_of(stem, before + weight) - self.excess_of(stem, before);
-            // Only one object has the stem itself as its key, and the others are of little use without it.
+            // Always protect a small object whose key is the prefix itself, such as a response's headers. There is only one per prefix, and
+            // the other objects are of little use without it.
             let is_head = stem == object.hash && footprint.bytes < CHUNK_BYTES as u64;
             let is_kept = more == 0 || excess + more <= tolerated || is_head;
             if is_kept {
@@ -156,7 +162,7 @@ impl<'a> KeptSegments<'a> {
         KeptContent { stems: stems.into_iter().collect(), bytes, live_bytes }
     }
 
-    /// Whether kept objects fill so much of `segment` that eviction should skip it.
+    /// Whether kept (unevictable) objects fill so much of `segment` that eviction should skip it.
     pub(super) fn is_nearly_all_kept(&self, segment: &Segment, content: &KeptContent) -> bool {
         let bytes = u64::from(segment.regions) * self.catalog.layout.region_size;
         content.bytes > 0
@@ -175,8 +181,8 @@ impl<'a> KeptSegments<'a> {
         map.contents.note_changed(leader);
     }
 
-    /// Moves a segment of kept objects to the probation queue, where eviction normally begins. Used when its objects are no longer kept, or
-    /// are mixed with too many ordinary objects.
+    /// Moves the segment that starts at region `leader` from the protected class to the probation queue, where eviction normally begins.
+    /// Used when its objects are no longer protected, or are mixed with too many ordinary objects.
     pub(super) fn demote(&self, leader: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
         if let Some(segment) = map.segment_mut(leader).filter(|segment| segment.kind.is_kept()) {
@@ -189,8 +195,8 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// The bytes that would be freed by copying the kept objects out of `segment`. Returns `None` if `segment` is not one of the segments
-    /// that eviction skips.
+    /// Returns the bytes gained by copying the protected objects out of `segment` and freeing it. Returns `None` unless `segment` is
+    /// currently excluded from eviction.
     pub(super) fn reclaimable_bytes(&self, segment: &Segment) -> Option<u64> {
         let content = self.by_leader.get(&segment.first)?;
         let removed = content.live_bytes.saturating_sub(segment.live_bytes);
@@ -201,7 +207,8 @@ impl<'a> KeptSegments<'a> {
         let layout = &self.catalog.layout;
         let bytes = u64::from(segment.regions) * layout.region_size;
         let end = layout.data_offset + u64::from(segment.first) * layout.region_size + bytes;
-        // The copies would leave such a gap at the end of their segment too.
+        // Do not count unused space at the segment's end, up to the size of one body part. The destination segment would have a similar
+        // gap.
         let part = DividedBody { body: 0, part_bytes: part::choose_size(layout.region_size) }
             .max_last_part_bytes();
         let gap = end.saturating_sub(segment.cursor).min(large_extent_len(part));
@@ -216,8 +223,8 @@ impl<'a> KeptSegments<'a> {
         self.catalog.segments.space.lock().map.contents.note_changed(leader);
     }
 
-    /// Combines disk usage and index usage into one number, since keeps have a limit on each:
-    /// `max(bytes, entries * (byte limit / entry limit))`.
+    /// Combines disk usage and index usage into one size in bytes, because protected objects have a limit on each. An index entry counts as
+    /// `byte limit / entry limit` bytes, and the larger usage wins.
     fn weight(&self, footprint: Footprint) -> u64 {
         let limits = &self.catalog.keeps.limits;
         footprint.bytes.max(footprint.entries.saturating_mul(limits.bytes / limits.entries.max(1)))
@@ -252,7 +259,7 @@ impl<'a> KeptSegments<'a> {
     fn tolerated_excess(&self) -> u64 {
         let claimed = self.table.as_ref().map_or(0, |table| self.weight(table.claimed()));
         let limit = self.catalog.max_kept_bytes();
-        // The margins leave a sixteenth, as claims up to the limit do.
+        // Cap the margins at the unreserved part of the limit, so that they never use up the extra sixteenth that is tolerated above it.
         let margins = self.used_margins.min(limit.saturating_sub(claimed));
         (limit / 16 * 17).saturating_sub(claimed + margins)
     }

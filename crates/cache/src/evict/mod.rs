@@ -1,10 +1,10 @@
 //! Makes space: evicts objects, copies those that stay, and removes parts without an object.
 //!
-//! A writer that finds free regions scarce, or the index nearly full, wakes the reclaimer (`reclaim.rs`). `order.rs` chooses a segment.
-//! `turn.rs` spares it or picks the objects that stay, and `evacuate.rs` copies those.
+//! A writer wakes the eviction thread (`reclaim.rs`) when free regions are scarce or the index is nearly full. `order.rs` chooses a
+//! segment. `turn.rs` gives the segment a second chance or selects its surviving objects, and `evacuate.rs` copies the survivors out.
 //!
-//! The committer flushes the freeing of the segment before the other objects leave the index. Otherwise a crash could bring back an
-//! evicted object after a newer version was stored. The segment can be written again once its last pin is released.
+//! The journal record that frees a segment is flushed before the evicted objects leave the index. Otherwise a crash could bring back an
+//! evicted object after a newer version was stored. The segment can be reused once its last pin is released.
 mod allowance;
 mod evacuate;
 mod headers;

@@ -9,7 +9,7 @@ pub(super) struct SegmentStanding {
     /// The segment's position in the order of eviction. Smaller is older.
     pub(super) age: u64,
     pub(super) is_main: bool,
-    /// Whether the segment is full of kept objects, and therefore in neither eviction queue.
+    /// Whether the segment is excluded from the eviction queues, because it is full of objects that are protected from eviction.
     pub(super) is_set_aside: bool,
     pub(super) bytes: u64,
     pub(super) live_bytes: u64,
@@ -54,8 +54,8 @@ pub(super) struct ReclaimOrder {
 
 /// A segment is worth compacting if that frees at least this many thousandths of it. At most three bytes are then copied per byte freed.
 const SPARSE_PERMILLE: u64 = 250;
-/// A segment full of kept objects is worth compacting if that frees at least this many thousandths of it. The threshold is lower than
-/// [`SPARSE_PERMILLE`], because such a segment is never evicted, so only compaction recovers its dead space.
+/// A segment of unevictable objects is worth compacting if that frees at least this many thousandths of it. The threshold is lower than
+/// [`SPARSE_PERMILLE`], because only compaction can recover such a segment's dead space.
 const SPARSE_KEPT_PERMILLE: u64 = 125;
 /// Maximum number of compaction candidates examined in search of one whose live objects fit into the free space.
 const MAX_SPARSE_CANDIDATES: usize = 64;

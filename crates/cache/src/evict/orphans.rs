@@ -16,7 +16,7 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     while let Some(orphan) = eviction.catalog.orphans.next() {
         match orphan {
             Orphan::Search(search) => {
-                // Queued behind other orphans, because the search may take long.
+                // Run one step and requeue the rest, so that a long search does not delay the other orphans.
                 search
                     .step(eviction)
                     .into_iter()
@@ -34,7 +34,7 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
                     eviction.committer.commit_blocking(IndexChange::DropParts(hashes), None).is_ok()
                 });
                 if !removed {
-                    // The journal could not be written. The parts stay claimed, so the next start searches for them.
+                    // The journal write failed. Count the body as unfinished, so that the next startup searches for its leftover parts.
                     eviction.catalog.orphans.count_claim(true);
                 }
             }
@@ -62,7 +62,7 @@ impl OrphanSearch {
         let some = self.records.len().saturating_sub(MAX_PARTS_PER_CHANGE);
         for (hash, location) in self.records.drain(some..) {
             let Ok(record) = Object::try_pin_latest(&eviction.reads, hash, location) else {
-                // Any part may belong to this record.
+                // Abort the search. Any part might belong to this unreadable header, so no part is safe to remove.
                 eviction.catalog.orphans.end_search(false);
                 return None;
             };

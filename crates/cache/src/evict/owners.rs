@@ -63,7 +63,7 @@ impl EvictionContext {
         let hash = owner_hash(part)?;
         let now = self.catalog.index.find(hash).filter(|now| now.role() == ExtentRole::Divided)?;
         let record = Object::pin_latest(&self.reads, hash, now)?;
-        // If the key was stored again since, it has another body.
+        // Compare the body IDs, because the key may have been overwritten with a different body.
         let body = record.description().annex.divided.map(|divided| divided.body);
         (body == parse_body_id(&part.meta.key)).then_some(record)
     }

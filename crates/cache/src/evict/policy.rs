@@ -1,7 +1,7 @@
 //! Pure functions that choose among all segments of a cache.
 //!
-//! The cache uses [`pick_run`] for an extent that is longer than a region. It makes its other choices from ordered sets,
-//! by the rules in `docs/internals/eviction.md`.
+//! The cache calls [`pick_run`] to make room for data that needs several adjacent regions. All other eviction choices use ordered queues,
+//! as described in `docs/internals/eviction.md`.
 use std::ops::Range;
 
 /// The properties of a segment that the eviction policy uses.
@@ -109,7 +109,7 @@ fn sort_by_eviction_order(some: &mut [&SegmentView], all: &[SegmentView], total:
 pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Range<u32>> {
     let mut by_age: Vec<&SegmentView> = segments.iter().collect();
     sort_by_eviction_order(&mut by_age, segments, total);
-    // Cost by region: none for free ones, impossible for those in use.
+    // Assign a cost to each region: 0 if it is free, and `None` if its segment is busy and cannot be freed.
     let mut costs: Vec<Option<u64>> = vec![Some(0); total as usize];
     for (rank, segment) in (1u64..).zip(by_age) {
         let taken = segment.pinned || segment.open || segment.draining;

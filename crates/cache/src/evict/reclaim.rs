@@ -1,10 +1,10 @@
 //! The reclaimer: one thread that frees segments, beginning with those without live objects.
 //!
-//! A segment is freed in four steps. It is marked as draining, while readers may still pin it. Objects worth keeping
-//! ([`crate::evict::turn`]) are copied to another segment and moved in the index ([`crate::evict::evacuate`]). The freeing
-//! is journaled and flushed, because a crash could otherwise bring back an evicted object after a newer version of it
-//! was stored. The segment becomes free when its last pin is released. A segment with mostly used objects is not
-//! copied, but joins main. One with mostly kept objects is set aside ([`crate::evict::kept`]).
+//! A segment is freed in four steps. First, it is marked as draining, though readers may still pin it. Second, its surviving objects
+//! ([`crate::evict::turn`]) are copied to another segment and moved in the index ([`crate::evict::evacuate`]). Third, the freeing is
+//! journaled and flushed, so that a crash cannot bring back an evicted object after a newer version was stored. Finally, the segment
+//! becomes free when its last pin is released. A segment of mostly recently used objects moves to the main queue instead, and a segment of
+//! mostly protected objects is excluded from eviction ([`crate::evict::kept`]).
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,10 +39,10 @@ const MAX_FREED_PER_FLUSH: u32 = 8;
 /// Maximum number of consecutive segments that get a second chance because their objects are in use. The next segment is evicted
 /// regardless, so that a writer never waits for a scan of a large cache.
 const MAX_SECOND_CHANCES: u32 = 256;
-/// After skipping this many segments full of kept objects in one eviction queue (probation or main), eviction switches queues. Each skip
-/// reads the segment's headers, and thousands of such segments can be at the front of a queue.
+/// Eviction switches to its other queue (probation or main) after skipping this many segments full of unevictable objects. This limits disk
+/// reads: each skip reads the segment's headers, and a queue may begin with thousands of such segments.
 const MAX_SET_ASIDE: u32 = 8;
-/// Maximum number of segments that one call of [`Reclaimer::check_maybe_kept`] scans for kept objects.
+/// Maximum number of segments that one call of [`Reclaimer::check_maybe_kept`] scans for objects that are protected from eviction.
 const MAX_KEPT_SCANS_PER_CALL: u32 = 4;
 /// The minimum size of the probation queue (new objects), as a percentage of the used space. Eviction shrinks the queue this far while the
 /// oldest segments of the main queue are still in use.
@@ -106,17 +106,19 @@ impl<'a> Reclaimer<'a> {
             if regions == 1 { self.free_some(1) } else { self.free_adjacent_regions(regions) };
         if made {
             self.free_drained();
-            // Copies may have taken the space. If readers hold it instead, their release wakes the reclaimer.
+            // Retry at once if copied objects used up the freed space. If readers still pin that space, their release wakes this thread
+            // instead.
             let is_served = self.segments.serve_first_waiter();
             self.segments.demand.wake_again_if(!is_served && self.draining.is_empty());
             if is_served {
                 return;
             }
         }
-        // A segment of the cache's own extents can be emptied again and again, while readers pin all others.
+        // Count the attempt as failed even if a segment was emptied. While readers pin all other segments, internal data can be moved
+        // endlessly without gaining space.
         let (since, turns) = in_vain_since.unwrap_or_else(|| (Instant::now(), 0));
         self.in_vain_since = Some((since, turns.saturating_add(1)));
-        // On a slow disk, a few compactions that do gain space take longer than that.
+        // Require many attempts as well as the timeout. On a slow disk, a few useful compactions can exceed the timeout.
         let is_vain = turns > MAX_NO_PROGRESS_TURNS && since.elapsed() > NO_PROGRESS_TIMEOUT;
         if !made || is_vain {
             self.survey.kept.lower_excess_tolerance();
@@ -147,7 +149,8 @@ impl<'a> Reclaimer<'a> {
                 return;
             }
         }
-        // Serve waiting writers before freeing the rest. Kept objects may crowd the index for good.
+        // Return to serve waiting writers, and schedule another round only if it can help. Unevictable objects may leave the index nearly
+        // full forever.
         let catalog = self.catalog;
         let may_gain = catalog.index.len() < entries || catalog.keep_table().is_none();
         catalog.segments.demand.wake_again_if(catalog.is_index_nearly_full() && may_gain);
@@ -176,7 +179,7 @@ impl<'a> Reclaimer<'a> {
         let _evicting = catalog.keeps.evicting.lock();
         self.survey.kept.reload_keeps();
         self.check_maybe_kept();
-        // Copying objects frees no entry of the index.
+        // Disable compaction while the index is nearly full, because copying objects frees no index entries.
         let crowded = catalog.is_index_nearly_full();
         let free = u64::from(catalog.segments.space.lock().map.free_regions());
         let mut wish = ChoiceLimits {
@@ -224,7 +227,7 @@ impl<'a> Reclaimer<'a> {
                         }
                         continue;
                     };
-                    // Takes effect only if the kept objects find no room.
+                    // If there is no room to copy this segment's protected objects, make the next attempt use the other queue.
                     if !turn.kept.is_empty() {
                         wish.probation_percent = other_queue_first;
                     }
@@ -234,19 +237,20 @@ impl<'a> Reclaimer<'a> {
             if self.empty_segments(turns, crowded) {
                 return true;
             }
-            // Not all objects could be copied, so evict the oldest from now on.
+            // Not all objects could be copied. Disable compaction, so that the remaining attempts evict the oldest segment.
             wish.room = 0;
             failures += 1;
         }
         false
     }
 
-    /// Scans a few segments ahead of eviction, and removes those full of kept objects from the eviction queues. Otherwise such segments
-    /// would inflate the main queue (reused objects), and stay there once their objects are no longer kept.
+    /// Scans a few segments ahead of eviction, and removes those full of protected objects from the eviction queues. Such segments would
+    /// otherwise inflate the main queue, which is meant for reused objects, and stay there after their protection ends.
     fn check_maybe_kept(&mut self) {
         for _ in 0..MAX_KEPT_SCANS_PER_CALL {
             let Some(leader) = self.survey.next_maybe_kept() else { return };
-            // An unfinished body pins parts that the index does not have yet.
+            // Do not demote a pinned segment. It may hold parts of an unfinished upload, which the scan misses because they are not in the
+            // index yet.
             let is_pinned = self.segments.pins.is_pinned(leader);
             let Some(mut turn) = SegmentTurn::begin(self.eviction, leader) else { continue };
             let kept = &mut self.survey.kept;
@@ -269,16 +273,16 @@ impl<'a> Reclaimer<'a> {
         self.empty_segments(turns, false)
     }
 
-    /// Starts to evict the segments that begin at the regions `leaders`, without giving them a second chance. Skips segments full of kept
-    /// objects.
+    /// Starts to evict the segments whose first regions are `leaders`, even if their objects were recently used. Skips segments that are
+    /// full of unevictable objects.
     fn begin_evictions(&mut self, leaders: &[u32]) -> Vec<SegmentTurn<'a>> {
         let eviction = self.eviction;
         let turns = leaders.iter().filter_map(|leader| SegmentTurn::begin(eviction, *leader));
         turns.filter_map(|turn| self.set_aside_or_select(turn.gather_use_counts(), false)).collect()
     }
 
-    /// Chooses which objects to copy out of the segment before it is freed. Returns `None`, and excludes the segment from eviction, if it
-    /// is full of kept objects. `for_index` is true if the goal is to free index entries.
+    /// Chooses which objects to copy out of `turn`'s segment before it is freed. If the segment is full of protected objects, excludes it
+    /// from eviction instead and returns `None`. `for_index` is true if the goal is to free index entries rather than disk space.
     fn set_aside_or_select(
         &mut self,
         mut turn: SegmentTurn<'a>,
@@ -345,7 +349,8 @@ impl<'a> Reclaimer<'a> {
     /// the segment.
     fn evacuate(&mut self, turn: &SegmentTurn<'_>) -> bool {
         let segments = self.segments;
-        // Copies that take the last free regions and do not empty the segment would leave no room for those of any other.
+        // Start copying only if all protected objects fit. A partial copy would use up the last free regions, and leave no room to empty
+        // any other segment.
         let free = u64::from(segments.space.lock().map.free_regions().max(1));
         let has_room = turn.kept_bytes <= free * self.catalog.layout.region_size;
         let may_empty = has_room && !turn.may_hide_kept;
@@ -359,7 +364,8 @@ impl<'a> Reclaimer<'a> {
         if is_stuck {
             self.cancel_eviction(&turn.segment);
             if has_room && turn.may_hide_kept {
-                // Others go first, but it can be compacted as soon as the disk reads again.
+                // A read failed. Move the segment to the back of its queue without marking it as stuck, so that it can be compacted once
+                // reads work again.
                 segments.space.lock().map.mark_newest(turn.segment.first);
             } else {
                 self.survey.mark_stuck(turn.segment.first);
@@ -400,8 +406,8 @@ impl<'a> Reclaimer<'a> {
     fn free_drained(&mut self) {
         let segments = self.segments;
         self.draining.retain(|leader| {
-            // The pin word first. Once it is free, no reader can pin the segment, and no writer can use it until the
-            // map says that it is free.
+            // Free the segment in the pin table first, which keeps new readers out. Only then free it in the space map, which lets writers
+            // reuse it.
             let freed = segments.pins.try_free(*leader);
             if freed {
                 segments.last_hits.forget(*leader);

@@ -16,7 +16,8 @@ pub(super) struct SegmentSurvey<'a> {
     pub(super) kept: KeptSegments<'a>,
     /// Segments that were still being written at the last [`Self::refresh_order`]. They are added to `order` once they are closed.
     open: BTreeSet<u32>,
-    /// Segments that may be full of kept objects, but have not been excluded from eviction yet.
+    /// The first regions of segments that may be full of protected objects. They await a scan that decides whether to exclude them from
+    /// eviction.
     maybe_kept: BTreeSet<u32>,
     /// The eviction history of each segment, keyed by the segment's first region.
     histories: HashMap<u32, History>,
@@ -39,7 +40,7 @@ impl<'a> SegmentSurvey<'a> {
         let kept = KeptSegments::new(catalog);
         let mut maybe_kept = BTreeSet::new();
         if catalog.keep_table().is_some() {
-            // The file does not say which segments of main were set aside.
+            // Rescan the main queue's large-object segments, because the file does not record which of them were excluded from eviction.
             let map = &catalog.segments.space.lock().map;
             let main = map.segments().filter(|segment| segment.kind == SegmentClass::LargeMain);
             maybe_kept.extend(main.map(|segment| segment.first));
@@ -54,7 +55,7 @@ impl<'a> SegmentSurvey<'a> {
         }
     }
 
-    /// Pops the next segment that should be scanned for kept objects, and returns its first region.
+    /// Pops the next segment to scan for kept (unevictable) objects, and returns its first region.
     pub(super) fn next_maybe_kept(&mut self) -> Option<u32> {
         self.maybe_kept.pop_first()
     }
@@ -141,7 +142,7 @@ impl<'a> SegmentSurvey<'a> {
         for leader in std::mem::take(&mut self.open) {
             space.lock().map.contents.note_changed(leader);
         }
-        // Bounded, because writers go on changing segments.
+        // Bound the loop, because writers may keep adding changed segments.
         for _ in 0..self.catalog.layout.regions {
             let map = &mut space.lock().map;
             let Some(leader) = map.contents.next_changed() else { return };
@@ -171,7 +172,8 @@ impl<'a> SegmentSurvey<'a> {
         let history = self.histories.get(&segment.first);
         let is_stuck =
             history.and_then(|history| history.stuck_at).is_some_and(|then| then <= live_bytes);
-        // The copies leave the end of their segment unused too, unless this one was closed early.
+        // Exclude the segment's unused tail from the gain, because the destination segment would have one too. Exclude at most half a
+        // region, since a longer tail means that this segment was closed early.
         let unused = (map.region_offset(segment.first) + bytes).saturating_sub(segment.cursor);
         let no_gain = live_bytes
             + unused.min(region_bytes / 2)

@@ -28,7 +28,7 @@ pub(super) struct SegmentTurn<'a> {
     pub(super) extents: Vec<IndexEntry>,
     /// The extents that must be copied before the segment is freed.
     required: Vec<IndexEntry>,
-    /// The key hashes of the extents that are protected from eviction. They are copied to dedicated segments for kept objects.
+    /// The key hashes of the segment's data that is protected from eviction. This data is copied to dedicated segments.
     pub(super) kept: HashSet<u64>,
     /// The total size in bytes of the segment's data that is protected from eviction.
     pub(super) kept_bytes: u64,
@@ -40,11 +40,11 @@ pub(super) struct SegmentTurn<'a> {
     owners: HashMap<u64, PartOwner>,
     /// Parts of large bodies whose headers have not been read yet, so that their owning objects are unknown.
     unread: Vec<IndexEntry>,
-    /// The cache's `inconclusive_reads` counter when this eviction began. An increase means that a read has failed since, so a kept object
-    /// may have been missed.
+    /// The cache's count of failed reads, excluding bad sectors, when this eviction began. If the count rises, the scan may have missed an
+    /// object that is protected from eviction.
     inconclusive_reads: u64,
-    /// Whether a disk read failed while the segment was scanned, so that a kept object may have been missed. If so, the segment is not
-    /// freed.
+    /// Whether a disk read failed during the scan, which may therefore have missed an object protected from eviction. If so, the segment is
+    /// not freed.
     pub(super) may_hide_kept: bool,
 }
 
@@ -126,7 +126,7 @@ impl<'a> SegmentTurn<'a> {
             && self.catalog.counters.inconclusive_reads.read() != self.inconclusive_reads;
     }
 
-    /// Whether the segment has kept objects and no others.
+    /// Whether the segment is non-empty and all its objects are protected from eviction.
     pub(super) fn is_all_kept(&self) -> bool {
         !self.kept.is_empty() && self.kept.len() == self.extents.len()
     }
@@ -139,8 +139,8 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Updates the use counts of the segment's body parts. Reads count only on a large object's header, so when a part's count is 0, the
-    /// header's count is moved to the object's parts.
+    /// Brings the use counts of this segment's body parts up to date. Reading a large object increments only its header's count. If a
+    /// part's count has fallen to 0, the header's count is moved to all parts of that object.
     pub(super) fn gather_use_counts(mut self) -> Self {
         self.find_owners(|at| at.freq() == 0);
         for owner in self.owners.values() {
@@ -193,7 +193,7 @@ impl<'a> SegmentTurn<'a> {
             !candidate.extents.iter().any(|(hash, _)| self.kept.contains(hash))
         });
         candidates.sort_by_key(|candidate| (Reverse(candidate.uses), candidate.bytes));
-        // A record has a few bytes, and its parts decide whether the object stays.
+        // Always copy the headers of multi-part objects. They are tiny, and such an object is evicted only when one of its parts is.
         let records = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Divided);
         let mut copies: Vec<IndexEntry> = records.chain(&self.required).copied().collect();
         let mut room = self.copy_limit();
@@ -208,7 +208,7 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Sets the extents to copy out of the segment. Kept objects are copied first, because free space may run out.
+    /// Sets the data to copy out of the segment. Objects protected from eviction are copied first, because free space may run out.
     fn with_copies(self, mut copies: Vec<IndexEntry>) -> Self {
         copies.sort_unstable_by_key(|(hash, at)| (!self.kept.contains(hash), at.unit()));
         copies.dedup_by_key(|(hash, _)| *hash);

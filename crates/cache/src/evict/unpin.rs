@@ -10,11 +10,12 @@ use crate::format::units::UNIT_BYTES;
 use crate::state::claim::{BodyClaim, NewPart, PARTS_PER_BATCH, PinnedRun};
 
 impl EvictionContext {
-    /// Unpins segments held by unfinished uploads, so that eviction can free them. Some waste is normally tolerated: pins may block an
-    /// eighth of the space not taken by uploads or kept objects. If `is_pressed` (eviction is stuck), no waste is tolerated.
+    /// Unpins segments held by unfinished uploads, so that eviction can free them. A pin blocks a whole segment, even if the upload uses
+    /// little of it. This waste is normally allowed up to an eighth of the space not taken by uploads or protected objects. If `is_pressed`
+    /// (eviction is stuck), no waste is allowed.
     pub(crate) fn unpin_unfinished(&self, is_pressed: bool) {
         let shared = self.catalog.claims.all();
-        // A claim that its writer has locked is left for the next time.
+        // Skip uploads whose state is locked by their writer. A later call handles them.
         let mut locked: Vec<_> = shared.iter().filter_map(|claim| claim.try_lock().ok()).collect();
         let mut claims: Vec<&mut BodyClaim> =
             locked.iter_mut().filter_map(|claim| claim.as_mut()).collect();

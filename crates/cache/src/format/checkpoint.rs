@@ -3,8 +3,7 @@
 //! ```text
 //! header block | pages of segments | pages of purge rules | pages of index entries
 //! ```
-//! The header is written last. Until then the slot has the header of an older checkpoint, whose number no longer
-//! matches the pages.
+//! The header is written last, so an interrupted checkpoint is detected: its pages do not match the checkpoint number in the old header.
 use crate::format::layout::{ENTRIES_PER_PAGE, SEGMENTS_PER_PAGE};
 use crate::format::location::Location;
 use crate::format::rule::PurgeRule;
@@ -29,8 +28,8 @@ pub(crate) struct CheckpointHeader {
     pub(crate) generation: u64,
     /// The number of blocks that hold purge rules.
     pub(crate) rule_pages: u32,
-    /// The key index's stored-object counter when the checkpoint was written. Used at startup to check that the key index is complete. Zero
-    /// in format version 2.
+    /// The count of stores that the sorted key index had seen when this checkpoint was written. Startup uses it to check that the saved key
+    /// index is complete. Zero in format version 2.
     pub(crate) stored: u64,
     /// Whether the next startup must search for body parts that belong to no object. `false` only after a clean shutdown that left no such
     /// parts.

@@ -1,14 +1,14 @@
-//! An extent: header, body, checksums.
+//! The format of an extent, a contiguous record in the cache file that holds a header, a body and the body's checksums.
 //!
 //! ```text
 //! small (body < 64 KiB), 64-byte aligned:   header | body | checksums | stamp    | padding to 64
 //! large, block aligned:                     header, padded to a block | body | checksums | stamp | padding to a block
 //! ```
-//! A checksum is the CRC-32C of 64 KiB of body. The header has the segment's sequence number and the keyed hash of its
-//! key. So a client that stores bytes which look like a header cannot forge one without the cache's secret.
+//! Each 64 KiB of the body has a CRC-32C. The header holds the segment's sequence number and a hash of the object's key, keyed with the
+//! cache's secret. A client therefore cannot forge a header by storing bytes that look like one.
 //!
-//! A power failure may leave a new header in front of the body and checksums of the extent that was there before. The
-//! [`ChecksumStamp`] tells them apart.
+//! A power failure may leave a new header in front of the old body and checksums that it was meant to overwrite. The [`ChecksumStamp`]
+//! detects this mismatch.
 //!
 //! The body of a large object may lie in parts, which are large extents of their own ([`DividedBody`]). The object's own extent
 //! then has no body.

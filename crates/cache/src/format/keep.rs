@@ -1,4 +1,4 @@
-//! The on-disk format of a keep, and the IDs of the internal blobs that store it.
+//! The on-disk format of a *keep*, a named record that protects objects from eviction, and the IDs under which it is stored.
 use bytes::Bytes;
 
 use crate::format::layout::FileLayout;
@@ -6,11 +6,11 @@ use crate::format::{FieldReader, FormatError};
 
 const MAGIC: [u8; 8] = *b"SwKeeper";
 const ERROR_SUBJECT: &str = "the record of a keep";
-/// Bytes at the start of a record, which hold the magic number and the record's length.
+/// The length in bytes of an encoded `Keep`'s fixed prefix: the magic number and the total length.
 pub(crate) const START_BYTES: usize = 16;
 /// Maximum length of an encoded [`Keep`], in bytes.
 pub(crate) const MAX_RECORD_BYTES: u64 = 128 << 20;
-/// Maximum number of keeps in a cache file. Small files allow fewer (see [`slot_count`]).
+/// Maximum number of `Keep` records (exemptions from eviction) in a cache file. Small files allow fewer (see [`slot_count`]).
 const MAX_KEEPS: u64 = 262_144;
 
 /// Protects objects from eviction: see [`RawDiskCache::keep`](crate::RawDiskCache::keep).
@@ -19,7 +19,7 @@ const MAX_KEEPS: u64 = 262_144;
 pub struct Keep {
     /// The keep's name, of 1 to 2048 bytes without NUL.
     pub name: String,
-    /// When the keep ends, in milliseconds since the Unix epoch, or [`Self::FOREVER`].
+    /// When the protection from eviction ends, in milliseconds since the Unix epoch, or [`Self::FOREVER`].
     pub until_ms: u64,
     /// The keys and key prefixes that this keep protects.
     pub stems: Vec<KeepStem>,
@@ -103,14 +103,14 @@ pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
     len.ok_or(FormatError::Field { what: "length of a keep", value, reason: "is too large" })
 }
 
-/// The number of slots for keep records in a file. Startup looks up every slot, so a small file gets few. Includes one extra slot for use
-/// while a keep is being replaced.
+/// Returns the number of storage slots for `Keep` records in a file. Startup looks up every slot, so the number scales with the file's
+/// capacity. One extra slot holds the new version while a record is being replaced.
 pub(crate) fn slot_count(layout: &FileLayout) -> u32 {
     u32::try_from((layout.capacity() / (16 << 10)).min(MAX_KEEPS) + 1).unwrap_or(u32::MAX)
 }
 
-/// Returns the ID of the internal blob that stores piece number `piece` of the keep record in `slot`. It cannot collide with the blob IDs
-/// of the sorted key index, which are below 2^56.
+/// Returns the storage ID for piece number `piece` of the `Keep` record in `slot`. Bit 62 is set to avoid collisions with the sorted key
+/// index, which shares this ID space and stays below 2^56.
 pub(crate) fn blob_number(slot: u32, piece: u64) -> u64 {
     1 << 62 | u64::from(slot) << 24 | piece
 }

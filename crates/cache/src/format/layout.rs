@@ -39,8 +39,8 @@ pub(crate) const SEGMENTS_PER_PAGE: u64 = 96;
 /// The mean object size assumed if none is configured. A checkpoint then has room for `file size / SMALLEST_MEAN_BYTES` index entries, up
 /// to [`SMALL_OBJECT_ENTRY_CAP`].
 const SMALLEST_MEAN_BYTES: u64 = 660;
-/// A cap in the formula for a file's default index capacity: `min(size / SMALLEST_MEAN_BYTES, SMALL_OBJECT_ENTRY_CAP)` entries. A large
-/// file gets `1.25 * size / USUAL_MEAN_BYTES` entries if that is more.
+/// The most index entries that a file gets by default on the assumption of tiny objects (`size / SMALLEST_MEAN_BYTES`). A large file can
+/// exceed this cap, because it always gets at least `1.25 * size / USUAL_MEAN_BYTES` entries.
 const SMALL_OBJECT_ENTRY_CAP: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
@@ -56,10 +56,11 @@ struct Sizes {
 
 impl Sizes {
     fn for_file_size(size: u64) -> Self {
-        // Some regions are always free or half filled, so a file has at least 512. Smaller files have 256 or 64,
-        // because small regions mean small parts, each with a header, and more unused ends.
+        // Aim for at least 512 regions, so that the few that are always free or half filled waste little space. Small files get only 256 or
+        // 64, because small regions waste more on part headers and unused tails.
         let region = (size / 512).max((size / 256).min(8 << 20)).max((size / 64).min(2 << 20));
-        // A checkpoint follows after a third of the journal, so a larger file needs a larger one.
+        // Scale the journal with the file. A checkpoint is written whenever a third of the journal fills, and a larger file has larger
+        // checkpoints.
         let journal = (size / 256).max((size / 64).min(7 << 20));
         Self { region: 1 << region.max(1).ilog2(), journal, growth: 16 }
     }

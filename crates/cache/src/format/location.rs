@@ -3,8 +3,8 @@
 //! ```text
 //! | unit offset 38 | sequence number, low bits 14 | size class 8 | use 2 | role 2 |
 //! ```
-//! The unit offset counts 64-byte units from the start of the file (up to 16 TiB) and is never zero, since the file
-//! starts with superblocks: a location is never zero either.
+//! The offset counts 64-byte units from the start of the file, up to 16 TiB. The superblocks occupy offset 0, so a packed location is never
+//! zero.
 use std::num::NonZeroU64;
 
 /// How many low bits of the segment's sequence number a [`Location`] stores.
@@ -120,7 +120,7 @@ fn size_class(units: u64) -> u64 {
         return units;
     }
     let step = u64::from(units.ilog2()) - 3;
-    // Rounding up may reach the next power: sixteen eighths are its first class.
+    // The quotient is 8 to 16. A value of 16 needs no special case, because it yields the first class of the next power of two.
     (8 * step + units.div_ceil(1 << step)).min(255)
 }
 

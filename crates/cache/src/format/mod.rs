@@ -40,7 +40,7 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
         return sum;
     }
     let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
-    // The algorithm is 32 bits wide; the crate answers in a wider type for all of its widths.
+    // The conversion cannot fail: `crc_fast` returns a `u64` for every algorithm, but CRC-32C fits in 32 bits.
     u32::try_from(sum).unwrap_or(u32::MAX)
 }
 
@@ -172,7 +172,7 @@ pub(crate) mod checks {
         }
     }
 
-    /// A block with arbitrary content between a valid magic number and checksum, as only a faulty writer produces.
+    /// Builds a block with a valid magic number and checksum around arbitrary `content`, to simulate a faulty writer.
     pub(crate) fn sealed(magic: [u8; 8], content: &[u8]) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
         block[..8].copy_from_slice(&magic);

@@ -1,8 +1,8 @@
 //! Parts: the body of a large object, divided over extents that may lie anywhere in the file.
 //!
-//! A part is a large extent. Its key is computed from the number of the body and that of the part. So the cache needs
-//! no list of parts, and notices a missing part by its missing key. The last part may be up to a quarter longer than
-//! the others, so that no body ends with a very small part.
+//! Each part is stored with its own header, under a key derived from the body ID and the part number. The cache therefore needs no list of
+//! parts, and detects a missing part by a failed lookup. The last part may be up to a quarter longer than the others, so that no body ends
+//! with a tiny part.
 use std::ops::Range;
 
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
@@ -85,15 +85,16 @@ pub(crate) fn parse_body_id(key: &str) -> Option<u64> {
 /// Chooses the part size for large bodies, in bytes, so that several parts fit into a region of `region_size` bytes.
 pub(crate) fn choose_size(region_size: u64) -> u32 {
     let chunks = match (region_size / CHUNK / 4).saturating_sub(1) {
-        // Four parts of either length fit, and the shorter ones would leave an eighth of the region empty.
+        // Allow one chunk more than usual for this region size. Only four parts fit either way, and the usual size would leave an eighth of
+        // the region empty.
         longer if longer == CHUNKS_PER_PART + 1 => longer,
         chunks => chunks.clamp(1, CHUNKS_PER_PART),
     };
     u32::try_from(chunks * CHUNK).unwrap_or(u32::MAX)
 }
 
-/// Estimates how many body bytes fit into one region, excluding part headers and padding. The result is at least 3/4 of `region_size`,
-/// because a segment spans several regions if they are too small for a part.
+/// Estimates how many body bytes fit into one region, excluding part headers and padding. Regions too small for a part are combined rather
+/// than wasted, so the estimate never falls below 3/4 of `region_size`.
 pub(crate) fn bytes_in_region(region_size: u64) -> u64 {
     let part = u64::from(choose_size(region_size));
     (region_size / large_extent_len(part) * part).max(region_size / 4 * 3)

@@ -15,7 +15,7 @@ pub struct BodyBuffer(Memory);
 #[derive(Debug)]
 enum Memory {
     Pooled(AppendBuffer),
-    /// Space in the in-memory body cache, for the rest of the body's current 2 MiB piece.
+    /// Memory in the in-memory body cache. It extends to the end of the 2 MiB piece of the body that is being received.
     Framed(FrameSpace),
 }
 
@@ -80,9 +80,9 @@ impl FrameCache {
     /// Allocates a buffer that receives a body directly into this cache, starting at body offset `at`. `left` is the number of remaining
     /// bytes, if known. Returns `None` if the body is short, `at` is not a multiple of 2 MiB, or memory is scarce.
     pub(crate) fn allocate_buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
-        // A body of unknown length is mostly short, until it has filled a window.
+        // Most bodies of unknown length are short, so treat one as long only after its first 2 MiB.
         let is_long = at > 0 || left.is_some_and(|left| left >= CHUNK_BYTES as u64);
-        // Less than readers may hold, so that slow uploads and origins leave them some.
+        // Writers stop at 3/8 of the memory limit and readers at 1/2, so slow uploads and origins cannot starve the readers.
         let has_room = || self.bytes_in_use() < self.limit() / 8 * 3;
         if !is_long || !at.is_multiple_of(FRAME_WINDOW_BYTES) || left == Some(0) || !has_room() {
             return None;
@@ -118,7 +118,7 @@ impl WindowKeeper {
         }
         let key = WindowKey { body: self.body, number: self.written / FRAME_WINDOW_BYTES };
         self.written += chunk.len() as u64;
-        // Also before the window is whole, for the readers that follow the body.
+        // Publish the window even while it is incomplete, for readers that stream the body as it arrives.
         if let Some(window) = &self.window
             && (is_last || window.len().is_multiple_of(LONG_BUFFER_BYTES))
         {

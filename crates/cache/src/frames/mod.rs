@@ -1,8 +1,8 @@
 //! The in-memory cache for large bodies, which bypasses the page cache. Its memory is allocated in *frames* of 2 MiB.
 //!
-//! A body in parts is kept in *windows* of 2 MiB. A whole window fills a frame, and the short last ones of several bodies share one.
-//! A window is received into its frame or read into it with `O_DIRECT`, and is verified there. The system does not drop it like a page of
-//! a file, so user code may read it, and a socket gets it by reference.
+//! A large body is cached in 2 MiB pieces called *windows*. A full window fills a frame, while the short final windows of several bodies
+//! share a frame. Data is received or read with `O_DIRECT` straight into a frame, and verified there. Unlike a page cache page, a frame is
+//! never dropped by the kernel, so it can be read or sent zero-copy without another check.
 //!
 //! ```text
 //! buffer   the memory into which a body is received, and what stays of it
@@ -13,12 +13,12 @@
 //! ```
 //! `read/framed.rs` reads objects through frames, and `sys/arena.rs` has their memory.
 //!
-//! Frames exist because a cache that is larger than the memory makes the page cache drop pages all the time. Each byte from there would
-//! be read in small pages, copied to be verified, and checked again before it is sent.
+//! Frames avoid the cost of a thrashing page cache when the cache file is larger than memory. With the page cache, each byte would be read
+//! in small pages, copied for verification, and checked again before it is sent.
 //!
-//! A socket may hold pages long after it was closed, so a frame that was spliced gets a new page before it is used again, which the kernel
-//! clears. An empty send queue proves nothing, because a peer on the same machine acknowledges pages that it still holds. Frames that
-//! were only copied or encrypted keep their pages.
+//! A frame that was sent with `vmsplice` gets fresh, zeroed memory before reuse, because a socket may reference the old pages long after it
+//! is closed. Waiting for an empty send queue is not enough, because a local peer acknowledges pages that it still holds. Frames that were
+//! only copied or encrypted reuse their pages.
 //!
 //! Readers and writers may hold half of the frames. Beyond that they get short copies or use the page cache, so stalled clients do not
 //! stop eviction.
@@ -139,7 +139,7 @@ impl FrameCache {
             let arena = arena.inspect_err(|error| {
                 tracing::warn!(%error, "the system gives no memory for frames; long bodies pass the page cache");
             });
-            // Now, so that the first response does not wait for the test.
+            // Run the `vmsplice` self-test now, so that the first response does not wait for it.
             self.is_splice_safe();
             arena.ok()
         });
@@ -218,7 +218,7 @@ impl FrameCache {
         let arena = self.arena()?;
         let ceiling =
             bytes_to_frames(self.budget.try_grow(self.resident_bytes(), FRAME_WINDOW_BYTES)?);
-        // Shrinking is left to the thread that follows the budget.
+        // Stop growing at the budget's ceiling, but do not shrink here. The thread that monitors the budget releases excess memory.
         let limit = self.frame_limit().min(ceiling.max(arena.resident()));
         for _ in 0..MAX_EVICTION_ATTEMPTS {
             if let Some(frame) = arena.take(limit) {

@@ -11,8 +11,8 @@ use crate::sys::memory::memory_bytes;
 /// The number of 256 KiB body buffers that are pooled in huge pages (12 MiB in total).
 pub(crate) const POOLED_LONG_BUFFERS: usize = 48;
 
-/// The in-memory body cache and the buffer pools. Clones share them, so an additional disk needs no additional memory here, and the disk
-/// with the hottest bodies gets the largest share.
+/// The in-memory body cache and the I/O buffer pools, shared by all disks through clones. Adding a disk therefore needs no more of this
+/// memory, and the disk with the hottest bodies uses the most.
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryPools {
     pub(crate) frames: Arc<FrameCache>,

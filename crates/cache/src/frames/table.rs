@@ -16,7 +16,8 @@ const MAX_SHARED_FRAMES: usize = 16;
 /// The number of protected (hot) frames sampled per eviction. The victim is either the least used sample or the oldest frame in the
 /// probation queue (new frames).
 const EVICTION_SAMPLES: usize = 4;
-/// The [`FrameTable::score`] score of a full frame that was read once, plus a margin for rounding.
+/// The [`FrameTable::score`] of a full 2 MiB frame that was read once, plus a margin for rounding. A frame that scores no higher is treated
+/// as cold.
 const READ_ONCE_SCORE: u64 = FRAME_BYTES as u64 * ONE_READ as u64 / 4 * 5;
 
 /// Identifies a window (a 2 MiB piece of a body) by body ID and index. The body ID stays the same when the body is moved on the disk.
@@ -49,7 +50,7 @@ struct Resident {
     queue: Queue,
     /// The sequence number that orders the frame in its eviction queue. Smaller is older.
     turn: u64,
-    /// The number of frames that were admitted before this one.
+    /// The frame's sequence number in order of insertion into the cache. Used to compute the frame's age.
     number: usize,
 }
 
@@ -113,7 +114,7 @@ impl FrameTable {
         if let Some(window) = self.windows.get_mut(&key)
             && Arc::ptr_eq(window.bytes.frame(), bytes.frame())
         {
-            // More of it has arrived.
+            // The piece is already cached in this frame and has grown, so only update its bytes.
             window.bytes = bytes;
             return;
         }
@@ -156,14 +157,15 @@ impl FrameTable {
     pub(super) fn evict(&mut self, limit: usize) -> bool {
         let candidate = self.oldest(Queue::Probation);
         let probation = probation_frames(limit);
-        // If most frames on probation are lent, the others may not have met their first reader yet.
+        // Do not evict a very new frame. If clients hold most frames in the probation queue, the remaining ones may not have been read yet.
         let age = candidate
             .and_then(|index| self.frames.get(&index))
             .map(|resident| self.admitted - resident.number);
         let is_due = self.len(Queue::Protected) <= limit - probation && age > Some(probation / 4);
         let victim = match (candidate, self.least_used()) {
             (Some(candidate), Some((protected, worth))) if is_due => {
-                // Among frames that were read once, the newer one stays.
+                // Promote the candidate if it has more reads, or if the protected frame was read only once. Among frames read once, this
+                // favours the newer one.
                 if worth <= READ_ONCE_SCORE || worth < self.score(candidate) {
                     self.enqueue(candidate, Queue::Protected);
                     protected
@@ -280,7 +282,8 @@ mod tests {
             Self(frames)
         }
 
-        /// Reads each window of a body in eight ranges, and counts those that were in memory. No page is touched.
+        /// Simulates reading `windows` 2 MiB pieces of a body, each in eight ranges, and returns the number of cache hits. Does not touch
+        /// the frames' memory.
         fn read(&self, body: u64, windows: u64) -> u64 {
             let frames = &self.0;
             let body = body.wrapping_mul(0xd6e8_feb8_6659_fd93);

@@ -8,8 +8,8 @@ pub(super) const ONE_READ: u32 = 256;
 /// The maximum use count. The cap limits how long formerly hot data stays cached.
 const MAX_USE_COUNT: u32 = 16 * ONE_READ - 1;
 const COUNT_BITS: u32 = MAX_USE_COUNT.count_ones();
-/// All use counts are halved after `READS_BEFORE_HALVING * n` repeated reads, where `n` is the number of cached body pieces plus history
-/// slots.
+/// Controls how fast read counts decay. All counts are halved after this many repeat reads per tracked entry, counting both the cached body
+/// pieces and the slots for evicted ones.
 const READS_BEFORE_HALVING: u64 = 2;
 /// The size of the history of evicted body pieces (*ghosts*), in entries per cached frame.
 const GHOSTS_PER_FRAME: usize = 16;

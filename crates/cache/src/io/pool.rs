@@ -77,7 +77,7 @@ impl Drop for BlockingPool {
     fn drop(&mut self) {
         self.sender = None;
         for thread in self.threads.lock().drain(..) {
-            // The last owner may be one of the jobs, and a thread cannot wait for itself.
+            // Do not join the current thread. A job may drop the last reference to the pool, so this can run on a worker.
             if thread.thread().id() != std::thread::current().id() {
                 drop(thread.join());
             }

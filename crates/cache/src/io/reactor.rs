@@ -1,7 +1,7 @@
 //! A thread that waits for any number of sockets to become writable.
 //!
-//! The reactor of the caller's runtime cannot do this. The runtime may have none, and its reactor refuses a socket that tokio has
-//! registered already, so each transfer would need a second descriptor.
+//! The caller's tokio runtime cannot be used for this. Its I/O driver may be disabled. The driver also rejects a socket that is already
+//! registered, so each transfer would need a duplicate descriptor.
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
@@ -66,14 +66,14 @@ impl Reactor {
         let (notify, notified) = oneshot::channel();
         self.shared.waiting.lock().as_mut().ok_or_else(ended)?.insert(token, notify);
         let _entry = Entry { shared: &self.shared, token };
-        // Registering reports room that the socket has already, so no event is lost since the failed send.
+        // Registration fires an event if the socket is already writable, so no wakeup is lost between the failed send and this call.
         let _registration = Registration::new(&self.registry, socket, token)?;
         notified.await.map_err(|_| ended())
     }
 
     fn new_token(&self) -> Token {
         loop {
-            // The counter can wrap where it has 32 bits.
+            // Skip `STOP_TOKEN`, which the counter can reach by wrapping on 32-bit targets.
             let token = Token(self.next_token.fetch_add(1, Ordering::Relaxed));
             if token != STOP_TOKEN {
                 return token;
@@ -84,7 +84,7 @@ impl Reactor {
 
 impl Drop for Reactor {
     fn drop(&mut self) {
-        // A task that the thread wakes may drop the last clone of the cache, and a thread cannot wait for itself.
+        // Do not join the reactor thread from itself. That can happen if waking a task drops the last clone of the cache.
         if self.shared.stop.wake().is_ok()
             && let Some(thread) = self.thread.take()
             && thread.thread().id() != std::thread::current().id()

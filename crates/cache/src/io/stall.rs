@@ -57,7 +57,7 @@ mod tests {
                 std::hint::spin_loop();
             }
         };
-        // The system may read a page of this program meanwhile, which counts.
+        // Retry, because paging in the test binary during the call would count as a disk read.
         wait_until("a call without a read", || !detect_disk_wait(past_a_tick).1);
     }
 }

@@ -31,7 +31,7 @@ impl StandardEngine {
     ) -> Completion<T> {
         let (done, completion) = Completion::pair();
         let device = self.device.clone();
-        // The completion receives the outcome, so the job itself needs no waiter.
+        // Drop the pool's future. The job still runs, and sends its result to `completion`.
         drop(self.pool.run(move || drop(done.send(work(&*device)))));
         completion
     }

@@ -38,7 +38,8 @@ enum Finish {
 
 /// Maximum number of operations in flight in the kernel.
 const QUEUE_DEPTH: u32 = 128;
-/// Maximum number of requests waiting to be submitted. Each writer and reader has only a few.
+/// Maximum number of requests waiting to be submitted. Each reader and writer has only a few outstanding, so the queue stays far shorter in
+/// practice.
 const MAX_WAITING: usize = 64 * 1024;
 
 impl UringEngine {
@@ -58,7 +59,7 @@ impl UringEngine {
     }
 
     fn submit(&self, operation: Operation, done: Finish) {
-        // A full queue drops the request, which notifies its caller.
+        // If the queue is full, the request is dropped. That closes its result channel, so the caller gets an error.
         let queued = self.requests.as_ref().is_some_and(|requests| {
             requests.try_send(Request { operation, done, watched: None }).is_ok()
         });
@@ -133,7 +134,7 @@ fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd
         }
         if let Err(error) = ring.wait() {
             tracing::error!(%error, "waiting for io_uring failed; retrying");
-            // The kernel lacks a resource for now, so do not try again at once.
+            // Back off before retrying, because the kernel is temporarily short of a resource.
             std::thread::sleep(RETRY_DELAY);
         }
         while let Some((id, result)) = ring.completed() {

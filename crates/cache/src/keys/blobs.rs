@@ -1,7 +1,7 @@
 //! The interfaces that the key index needs from the cache: blob storage and object lookups.
 use std::io;
 
-/// Longest blob in bytes.
+/// Maximum size in bytes of a blob, the unit in which the key index is stored.
 pub(crate) const MAX_BLOB_BYTES: usize = 1 << 20;
 
 /// Persistent storage for the key index. Blobs are identified by number, hold at most [`MAX_BLOB_BYTES`], and are never evicted.
@@ -27,14 +27,14 @@ pub(crate) trait ObjectLookup: Sync {
     /// The approximate number of objects.
     fn count(&self) -> u64;
 
-    /// Makes all object removals so far durable. Called before the key index drops the keys of removed objects, because a crash could
-    /// otherwise restore an object that the key index lacks.
+    /// Makes all object removals so far durable. Must be called before the sorted key index forgets the removed keys. A crash could
+    /// otherwise bring back an object whose key is no longer in that index.
     fn settle(&self) -> io::Result<()>;
 }
 
 #[cfg(test)]
 pub(crate) mod memory {
-    //! Blobs and objects in memory, whose calls can fail.
+    //! In-memory test doubles for blob storage and object lookups, with injectable write failures.
     use std::collections::{BTreeMap, BTreeSet};
     use std::hash::{DefaultHasher, Hash, Hasher};
 

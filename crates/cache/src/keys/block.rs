@@ -1,11 +1,12 @@
-//! Blocks of sorted names. Each name leaves out the bytes that it shares with the one before it (front coding).
+//! The block format of the key index. A block holds sorted *names* (keys and tag entries), each stored without the prefix that it shares
+//! with the previous name.
 //!
 //! ```text
 //! block: CRC-32C of the rest (4) | place (8) | bytes used (2) | data blocks (1) | table blocks (1) | names | zeros
 //! name:  shared bytes (varint) | further bytes (varint) | further bytes
 //! ```
-//! The place is the number of the blob and the block's position in it, so that a block read from elsewhere is noticed.
-//! The two counts describe the part of a run that the block lies in ([`super::run`]); they are the same in all its blocks.
+//! The header's place field holds the blob number and the block's position in that blob, so that a misdirected read is detected. The two
+//! counts are the numbers of data blocks and lookup table blocks in the blob ([`super::run`]), and are the same in all its blocks.
 use std::io;
 
 use super::name::MAX_NAME_BYTES;
@@ -166,7 +167,7 @@ impl NameReader {
         if self.at >= self.end {
             return Ok(false);
         }
-        // The first name of a block shares no bytes, so `name` may have any content before it.
+        // A block's first entry has no shared prefix, so the initial content of `name` does not matter.
         let mut rest = &block[self.at..self.end];
         let shared = take_varint(&mut rest)?;
         let further = take_varint(&mut rest)?;
@@ -186,7 +187,7 @@ fn varint_len(value: usize) -> usize {
     if value < MIN_TWO_BYTE_VARINT { 1 } else { 2 }
 }
 
-/// Appends a varint of at most 16,383. The longest name is far shorter than that.
+/// Appends `value` as a varint of one or two bytes. `value` must be at most 16,383, which is far above the length of any key index entry.
 fn put_varint(bytes: &mut Vec<u8>, value: usize) {
     let low = u8::try_from(value % MIN_TWO_BYTE_VARINT).unwrap_or(0);
     if value < MIN_TWO_BYTE_VARINT {

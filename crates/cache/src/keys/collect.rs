@@ -21,8 +21,8 @@ impl KeyIndex {
     }
 }
 
-/// One rebuild pass, which adds missing names (keys and tag entries) to the key index. The pass waits for the writer thread, so that memory
-/// use stays bounded.
+/// One rebuild pass, which adds missing keys and tags to the key index. To bound memory use, the pass pauses while a full memtable is
+/// waiting to be written to disk.
 #[derive(Debug)]
 pub(crate) struct NameCollection<'a> {
     keys: &'a KeyIndex,
@@ -66,7 +66,7 @@ impl<'a> NameCollection<'a> {
         state.missing = None;
         state.is_unlisted = true;
         state.is_pending = true;
-        // The stored list reports these names as missing until they are written.
+        // Queue the memtable for writing. The on-disk manifest marks the index as incomplete until these entries are written.
         if !state.newest.is_empty() {
             state.rotate_memtable();
         }

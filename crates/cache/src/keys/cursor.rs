@@ -92,8 +92,7 @@ impl<'a> RunCursor<'a> {
         }
         let blob = blob_of(self.run.number, self.part);
         if !self.read.contains(&self.next_block) {
-            // Each read is twice as long as the one before, so that a short list reads little and a merge reads long
-            // pieces.
+            // Double the read size each time, so that a short listing reads little while a merge gets large sequential reads.
             let blocks = (self.buffer.len() / BLOCK * 2).clamp(1, MAX_READ_BLOCKS);
             let end = part.counts.data.min(self.next_block + blocks);
             self.read = self.next_block..end;

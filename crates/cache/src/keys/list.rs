@@ -1,4 +1,4 @@
-//! The list of runs, as it is stored: one block, in two copies.
+//! The on-disk format of the key index's manifest, which lists its sorted runs. The manifest is one block, stored twice.
 //!
 //! ```text
 //! magic | first object whose names may be missing (0: any) | next run | number of runs | number of retired runs |

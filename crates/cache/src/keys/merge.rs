@@ -67,7 +67,7 @@ impl<'a> MergeCursor<'a> {
 
     /// Copies the next key index entry into `name`. Returns `false` if no entries are left.
     pub(super) fn next(&mut self, name: &mut Vec<u8>) -> Result<bool, UnreadableRun> {
-        // There are about ten sources. To compare all of them is as fast as to keep them sorted.
+        // Use a linear search for the smallest entry. With about ten sources, this is as fast as keeping them sorted.
         let Some(least) = self.sources.iter().filter_map(Source::name).min() else {
             return Ok(false);
         };

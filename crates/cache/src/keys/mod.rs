@@ -1,15 +1,15 @@
 //! The keys of all objects in order, for lists and for purges by prefix or tag.
 //!
-//! [`KeyIndex`] keeps *names* (keys, and tags with the hash of a key) and nothing else. Moves and removals need no work here,
-//! because the caller looks up each name that it finds; names of removed objects are dropped when runs are merged.
+//! [`KeyIndex`] stores only *names*: keys, and tags paired with a key hash. Moving or removing an object needs no update, because callers
+//! look up each result in the cache's hash index. The names of removed objects are dropped when sorted runs are merged.
 //!
 //! ```text
 //! add -> newest set -> full sets -> runs -> merged runs          fresh, run, plan, worker
 //!        (in memory)                (blobs of the cache)
 //! scan: all of these, merged on the way                          cursor, recent, merge, scan
 //! ```
-//! *Either complete or unavailable.* If names are missing, because of a crash, damage, or too many stores at once, a scan is
-//! refused and the caller walks over the index instead, until a [`collect::NameCollection`] has added what is missing.
+//! The key index is *either complete or unavailable*. A crash, corruption or a burst of stores can leave entries missing. Scans are then
+//! refused, and callers walk the hash index instead, until a [`collect::NameCollection`] has restored the entries.
 mod blobs;
 mod block;
 mod collect;

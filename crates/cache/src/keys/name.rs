@@ -4,8 +4,8 @@
 //! key                        for a list or a purge by prefix
 //! NUL tag NUL hash of key    for a purge by tag
 //! ```
-//! No key begins with a NUL byte, except for the internal objects of the cache, which have no names. A tag carries the
-//! hash and not the key, so that 64 tags cost an object 64 short names however long its key is.
+//! Tag entries begin with NUL, so they cannot collide with keys. Only the cache's internal keys begin with NUL, and those are not indexed.
+//! A tag entry holds the key's hash instead of the key, so an object with 64 tags and a long key still has short tag entries.
 use crate::format::extent::MAX_TAG_BYTES;
 use crate::meta::MAX_KEY_BYTES;
 

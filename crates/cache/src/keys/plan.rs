@@ -14,12 +14,14 @@ const MAX_NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 
 /// Chooses the sorted runs to merge next, as indices into `sizes`. Returns `None` if no merge is due.
 ///
-/// All runs are merged if most keys are obsolete and there are more than `1.5 * fruitless` entries. To avoid repeating a useless merge,
-/// `fruitless` is the output size of the last full merge if that removed less than a quarter, and otherwise 0.
+/// All runs are merged if most keys are obsolete. `fruitless` prevents repeating a full merge that removed less than a quarter of the
+/// entries. It is the number of entries that such a merge left, or otherwise 0. The next full merge waits until the index is 1.5 times that
+/// size.
 pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Option<Vec<usize>> {
     let (keys, names) =
         sizes.iter().fold((0, 0), |(keys, names), size| (keys + size.keys, names + size.names()));
-    // At least half of the keys are dead or repeated. So these merges write each key about twice.
+    // Merge all runs once at least half of the keys are deleted or duplicates. At that threshold, full merges write each key only about
+    // twice.
     if keys > 2 * objects + TOLERATED_STALE_NAMES && names > fruitless + fruitless / 2 {
         return Some((0..sizes.len()).collect());
     }

@@ -1,11 +1,11 @@
-//! Runs: sorted names that are written once, in parts of at most 1 MiB. Each part is a blob.
+//! Sorted runs: the immutable on-disk tables of the key index. A run is stored in parts of at most 1 MiB, one per blob.
 //!
 //! ```text
 //! part: data blocks | table blocks
 //! ```
-//! The table has a name for each data block but the first: greater than all names before that block, not greater than its
-//! first one, and as short as that allows. In memory a run is the first name of each part, so that a search reads one
-//! table and one data block.
+//! Each part's lookup table has a separator for every data block except the first. A separator is the shortest string that is greater than
+//! all earlier entries and not greater than the block's first entry. Only the first entry of each part stays in memory, so a search reads
+//! one table and one data block.
 use std::io;
 
 use super::blobs::{BlobStore, MAX_BLOB_BYTES};
@@ -120,7 +120,7 @@ impl RunWriter {
     /// Appends the entry `name`, which must sort after the previous entry.
     pub(super) fn push(&mut self, blobs: &dyn BlobStore, name: &[u8]) -> io::Result<()> {
         if !self.data.has_room_for(name) {
-            // One block for the name, and perhaps one for its entry in the table.
+            // Start a new part unless two more blocks fit: a data block for this entry, and possibly a lookup table block.
             if self.data.count() + self.table.count() + 2 > MAX_PART_BLOCKS {
                 self.write_part(blobs)?;
             }
@@ -145,7 +145,7 @@ impl RunWriter {
         }
         let counts = BlockCounts { data: self.data.count(), tables: self.table.count() };
         let blob = blob_of(self.run.number, self.run.parts.len());
-        // Recorded before the write, so that a part whose write failed is removed with the others.
+        // Record the part before writing it, so that cleanup also deletes it if the write fails.
         self.run.parts.push(RunPart { first: self.first.as_slice().into(), counts });
         blobs.write(blob, self.data.seal(&mut self.table, blob))?;
         self.data.clear();

@@ -12,8 +12,8 @@ use super::run::{SortedRun, blob_of};
 /// Maximum number of full memtables waiting to be written. Further memtables are dropped, and their entries are rebuilt later from the
 /// object headers.
 const MAX_FULL_SETS: usize = 2;
-/// How many run IDs beyond the key index's manifest are checked at startup for leftovers of a crash. A sorted run is written before the
-/// manifest lists it, so a merge and each memtable flushed at shutdown can leave one.
+/// How many IDs past the manifest's last sorted run are checked at startup for runs left by a crash. A run is written before the manifest
+/// lists it, so several can be unlisted: one from a merge, and one per memtable flushed at shutdown.
 const MAX_UNLISTED_RUNS: u32 = 8;
 
 #[derive(Debug)]
@@ -69,11 +69,11 @@ impl KeyIndexState {
         }
     }
 
-    /// Installs the sorted runs loaded at startup. Marks the key index as incomplete unless the runs were saved when the stored-object
-    /// counter was `stored`, its value at startup.
+    /// Installs the sorted runs loaded at startup. `stored` is the cache's count of stores at startup. If the runs were saved at a
+    /// different count, they may lack keys, so the key index is marked as incomplete.
     pub(super) fn load(&mut self, loaded: LoadedRuns, stored: u64) {
         if loaded.since != MissingSince::Stored(stored) {
-            // Counts from before a crash cannot be compared with those after it.
+            // Assume that any object may be missing. The counter restarts at a random value after a crash, so the difference says nothing.
             self.mark_incomplete(MissingSince::Ever);
         }
         self.runs = loaded.runs;
@@ -156,7 +156,7 @@ impl RetiredRun {
     /// bound.
     pub(super) fn for_merge_output(number: u32, inputs: &[Arc<SortedRun>]) -> Self {
         let parts: usize = inputs.iter().map(|run| run.parts.len()).sum();
-        // Its blocks may be only half as full as those of the inputs.
+        // Allow twice as many parts as the inputs have, because the output's blocks may be only half as full.
         Self::without_readers(number, saturate_u32(2 * parts + 1))
     }
 

@@ -1,7 +1,7 @@
-//! The thread behind [`KeyIndex`]: writes full sets as runs, merges runs, and removes those that are no longer used.
+//! The background thread of [`KeyIndex`]. It writes full memtables to disk as sorted runs, merges runs, and deletes obsolete runs.
 //!
-//! It works in small steps, so that a full set never waits for the merge of millions of keys. The order makes each crash
-//! harmless: the parts of a run, the list with it, then the removal of the runs that it replaces.
+//! The thread works in small steps, so that a full memtable never waits for a merge of millions of keys. For crash safety, it first writes
+//! a new run, then the manifest that lists the run, and only then deletes the replaced runs.
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,8 +66,8 @@ pub(super) struct KeyIndexWorker<'a> {
     /// Whether a merge has dropped the keys of removed objects. If so, the removals must be made durable before the manifest is written,
     /// because a crash could otherwise restore an object that the key index lacks.
     is_unsettled: bool,
-    /// Number of entries left by the last merge of all sorted runs, if it removed less than a quarter; otherwise 0. [`next_merge`] uses it
-    /// to avoid repeating a useless merge.
+    /// Prevents [`next_merge`] from repeating a useless merge of all sorted runs. If the last such merge removed less than a quarter of the
+    /// entries, this is the number that remained. Otherwise it is 0.
     fruitless: u64,
 }
 
@@ -95,7 +95,7 @@ impl<'a> KeyIndexWorker<'a> {
     /// Does one unit of work. In order of priority: writes the manifest, flushes a memtable, or deletes obsolete runs and advances a merge.
     /// Failed work is retried by the next call.
     pub(super) fn step(&mut self) -> io::Result<StepOutcome> {
-        // The list first: the next start finds only a few runs that were begun after it.
+        // Write the manifest before starting another run, because crash recovery checks for only a few unlisted runs.
         if self.write_list()? || self.write_full_set()? {
             return Ok(StepOutcome::Worked);
         }
@@ -282,7 +282,7 @@ impl<'a> KeyIndexWorker<'a> {
         self.keys.update_and_notify(|state| {
             state.merging.take_if(|merging| merging.number == unfinished.number);
             state.retired.extend(is_left.then_some(unfinished));
-            // The next attempt has another number.
+            // Rewrite the manifest to record that this run ID is used up. A retry takes a new ID.
             state.is_unlisted = true;
         });
     }

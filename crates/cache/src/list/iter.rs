@@ -52,7 +52,7 @@ impl ObjectIter {
     /// Creates an iterator over the objects that match `scope`. It may also yield other objects, so the caller must filter. Blocks.
     pub(crate) fn with_scope(listing: &Arc<ListContext>, scope: &RuleScope, cursor: u64) -> Self {
         let mut walk = Self::new(listing.reads.clone(), cursor);
-        // If many objects match, a walk over all objects finds them soon enough.
+        // Use the key index only if few objects match. With many matches, scanning all objects finds them quickly enough.
         let many = (walk.reads.catalog.index.client_objects() / 8).clamp(1000, MAX_INDEX_MATCHES);
         if let Some(from) = walk.from
             && let Some(mut hashes) = names::hashes_in_scope(listing, scope, many)
@@ -90,7 +90,7 @@ impl ObjectIter {
         let Some((hash, location)) = self.peek() else { return (None, false) };
         if self.read_to < Some(hash) && pin_if_uncached(&self.reads, location).is_some() {
             self.read_ahead().await;
-            // The object may have been moved meanwhile.
+            // Return without advancing, so that the next call looks up the location again. The object may have moved during the prefetch.
             return (None, false);
         }
         let found = match pin(&self.reads, location) {
@@ -141,18 +141,18 @@ impl ObjectIter {
             self.entries.retain(|(hash, location)| *hash >= from && !location.is_internal());
             self.entries.sort_unstable_by_key(|(hash, _)| std::cmp::Reverse(*hash));
             if self.entries.is_empty() {
-                // Shards are equal parts of all hashes, in their order.
+                // Continue at the first hash of the next shard. Shards divide the hash space into equal, ascending ranges.
                 let next = ((u128::from(shard) + 1) << 64) / u128::from(index.shards());
                 self.from = u64::try_from(next).ok();
             }
         }
-        // It may have been moved since the shard was copied.
+        // Look up the location again, because the object may have moved since the shard was copied.
         self.entries.last().map(|(hash, was)| (*hash, index.find(*hash).unwrap_or(*was)))
     }
 
     fn peek_listed(&mut self) -> Option<(u64, Location)> {
         while let Some((hash, _)) = self.entries.last() {
-            // It may have been moved since it was listed.
+            // Look up the location again, because the object may have moved since the matches were collected.
             if let Some(now) = self.reads.catalog.index.find(*hash) {
                 return Some((*hash, now));
             }

@@ -41,7 +41,7 @@ impl ObjectLookup for KeyIndexBackend<'_> {
     }
 
     fn settle(&self) -> io::Result<()> {
-        // Not all removals are journaled: an expired object is dropped without a record.
+        // Write a checkpoint, because flushing the journal is not enough: removals of expired objects are not journaled.
         checkpoint::write(&self.0.durable)
     }
 }

@@ -24,7 +24,8 @@ const DENSE_GAP_BYTES: u64 = 16 * 1024;
 /// The size of each sequential read when scanning closely spaced object headers.
 const DENSE_READ_BYTES: usize = 256 * 1024;
 
-/// Maximum number of consecutive unreadable headers. Each one drops its object, so at this limit the scan assumes a failing disk and stops.
+/// A scan stops after this many consecutive unreadable headers. Each unreadable header removes its object from the cache, so continuing on
+/// a failing disk would discard many objects.
 const MAX_UNREADABLE_HEADERS: u32 = 8;
 /// Delay after a failed header scan, so that a retry does not immediately fail again or drop more objects.
 const FAILED_SCAN_DELAY: Duration = Duration::from_millis(250);

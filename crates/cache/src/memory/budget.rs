@@ -1,7 +1,7 @@
-//! [`MemoryBudget`] follows the available memory, and says how much of it frames may take.
+//! [`MemoryBudget`] monitors the available memory, and decides how much of it the RAM cache may use for its frames (2 MiB blocks).
 //!
-//! A socket may keep the pages of a frame after the frame has got new ones, and only the system knows for how long. So each frame that is
-//! taken counts as new memory until the next reading, which includes the pages that sockets still hold.
+//! A reused frame may get new pages while a socket still holds its old ones, for a time that only the kernel knows. Every frame allocation
+//! therefore counts as new memory until the next measurement, which includes the pages held by sockets.
 use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,16 +13,16 @@ use super::decide::{self, MAX_CHECK_INTERVAL};
 use super::hidden::{BALLAST_CHECK_INTERVAL, HiddenLimit};
 use super::system::{MemoryReading, SystemMemory};
 
-/// While the RAM cache is idle, the thread that monitors memory stops polling, unless memory pressure holds the cache's limit below this
-/// size. Such a small cache might never allocate, so nothing would wake the thread to raise the limit.
+/// The memory monitor stops polling while the RAM cache is idle, unless memory pressure has pushed the cache's limit below this size.
+/// Normally the next allocation wakes the monitor. A smaller cache might never allocate, so its limit would never recover.
 const MIN_IDLE_LIMIT_BYTES: u64 = 64 << 20;
-/// Available memory is measured again whenever the RAM cache has allocated this many bytes, because the polling interval allows only for
-/// the growth of other processes.
+/// Available memory is measured again each time the RAM cache has allocated this many bytes. Polling alone is not enough, because its
+/// interval accounts only for allocations by other processes.
 const GROWTH_STEP_BYTES: u64 = 32 << 20;
 /// Delay before retrying a failed measurement of the available memory.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How many times more a disk read costs per byte for a small object than for a 2 MiB frame. Used to split memory between the page cache
-/// and frames (the RAM cache).
+/// The per-byte cost of reading a small object from disk, relative to a 2 MiB read. Used to divide memory between the OS page cache, which
+/// serves small objects, and the RAM cache for large bodies.
 const SMALL_READ_WEIGHT: u64 = 32;
 
 /// Decides how much memory the RAM cache may use. The RAM cache asks before each allocation, and a monitoring thread updates the limit.
@@ -49,8 +49,8 @@ struct State {
     hidden: Option<HiddenLimit>,
     /// Whether a visible cgroup was at its memory limit in the last measurement.
     is_at_limit: bool,
-    /// Whether the RAM cache was empty at the last memory measurement, and has not requested memory since. If so, polling may stop, so the
-    /// next request measures again.
+    /// Whether the RAM cache was empty at the last memory measurement, and has not allocated since. Polling may stop in this state, so the
+    /// next allocation must take a fresh measurement.
     is_idle: bool,
     is_woken: bool,
     is_stopped: bool,
@@ -78,7 +78,7 @@ impl MemoryBudget {
     pub(crate) fn set(&self, bytes: u64) {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.setting, bytes) != bytes {
-            // So that an operator can have the limit measured again.
+            // Forget the estimate of any unreadable cgroup limit, so that an operator can force a new probe by changing the setting.
             state.hidden = state.hidden.take().map(|_| HiddenLimit::default());
         }
         self.wake(&mut state);
@@ -93,11 +93,13 @@ impl MemoryBudget {
     pub(crate) fn update_allowance(&self, resident: impl Fn() -> u64) -> FrameAllowance {
         let before = resident();
         let reading = self.system().read();
-        // Frames that came or went during the reading may count as available, and must not count twice.
+        // Use the smaller of the sizes before and after the measurement. A frame allocated or freed in between could otherwise count as
+        // both resident and available.
         let after = resident();
         let mut state = self.state.lock();
         let pause = self.note_reading(&mut state, reading, before.min(after));
-        // Only the second idle reading rests, because a frame that was just allowed may not be resident yet.
+        // Stop polling only after two consecutive measurements find the cache empty, because a newly approved frame may not be resident
+        // yet.
         let is_resting = std::mem::replace(&mut state.is_idle, after == 0) && after == 0;
         match &mut state.hidden {
             Some(hidden) if is_resting => hidden.free_ballast(),
@@ -145,8 +147,9 @@ impl MemoryBudget {
         Some(state.ceiling())
     }
 
-    /// Whether `bytes`, which include the RAM cache, would reach into the headroom. Below a cgroup limit that cannot be read, that is assumed
-    /// once the limit has been reached. Always `false` without a RAM cache, because nothing measures the memory then.
+    /// Whether using `bytes` of memory, including the RAM cache, would cut into the reserve that must stay free. Also `true` once the
+    /// process has hit a cgroup limit that it cannot read. Always `false` if the RAM cache is disabled, because memory is not measured
+    /// then.
     pub(crate) fn exceeds_ceiling(&self, bytes: u64) -> bool {
         let state = self.state.lock();
         let is_unknown = state.hidden.as_ref().is_some_and(HiddenLimit::was_reached);
@@ -158,8 +161,8 @@ impl MemoryBudget {
         self.for_page_cache.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Probes for an unreadable cgroup limit by refilling the ballast (reclaimable probe memory). Lowers the memory limit if the ballast
-    /// does not fit, unless a visible cgroup limit is the cause.
+    /// Tests for a cgroup limit that the process cannot read, by refilling a block of reclaimable probe memory (the ballast). If the block
+    /// does not fit and no readable limit explains that, lowers the RAM cache's limit. `resident` is that cache's size in bytes.
     fn probe_hidden_limit(&self, state: &mut State, resident: u64) {
         let Some(hidden) = state.hidden.as_mut().filter(|_| !state.is_at_limit) else { return };
         let missing = hidden.restore_ballast();
@@ -177,7 +180,7 @@ impl MemoryBudget {
     ) -> Duration {
         state.claimed = 0;
         let Ok(MemoryReading { rooms, is_hidden, is_at_limit }) = reading else {
-            // Without figures, frames must take no new pages.
+            // The measurement failed, so forbid new allocations until a retry succeeds.
             state.estimate = Some(Estimate { ceiling: state.ceiling().min(resident), slack: 0 });
             return RETRY_DELAY;
         };

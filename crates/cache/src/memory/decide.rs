@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::system::MemoryRoom;
 
-/// Up to this cache size, frames (the RAM cache) are disabled by default, so that an unconfigured node uses little memory.
+/// The RAM cache is disabled by default if the disk cache has at most this many bytes, so that an unconfigured node uses little memory.
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
 /// How fast another process is assumed to take memory: 4 GiB/s.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
@@ -29,7 +29,8 @@ pub(super) fn ceiling(resident: u64, rooms: &[MemoryRoom]) -> u64 {
     rooms.iter().map(of).min().unwrap_or(u64::MAX)
 }
 
-/// Returns how many bytes can be allocated before the machine or a cgroup is down to half of its free headroom.
+/// Returns how many bytes can be allocated before the available memory of the machine or any cgroup falls to half of its reserve
+/// (`headroom`).
 pub(super) fn slack(rooms: &[MemoryRoom]) -> u64 {
     let of = |room| available_bytes(room).saturating_sub(headroom(room.limit) / 2);
     rooms.iter().map(of).min().unwrap_or(u64::MAX)

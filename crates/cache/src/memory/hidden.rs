@@ -1,10 +1,10 @@
-//! [`HiddenLimit`] keeps frames below the limit of a cgroup whose files the process cannot see, such as one above its container.
+//! [`HiddenLimit`] keeps the RAM cache below a cgroup memory limit that the process cannot read, such as a limit set outside its container.
 //!
-//! A group at its limit loses a ballast before it loses a process. If a new one does not fit either, the group is full. The kernel
-//! also prefers pages of files that are in active use to the ballast, so these count as taken.
+//! The probe is a *ballast*: memory that the kernel reclaims before it kills a process in a full cgroup. If a refilled ballast does not fit
+//! either, the cgroup is full. The kernel also reclaims the ballast before active page cache, so those pages count as used.
 //!
-//! Sockets and other processes change what is left, so the ballast stays. Like a TCP window, the frames lose a share whenever the group is
-//! full, and grow back slowly.
+//! The ballast stays allocated, because sockets and other processes keep changing the free memory. Like a TCP congestion window, the RAM
+//! cache shrinks by a fraction whenever the cgroup is full, and grows back slowly.
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -86,9 +86,10 @@ impl HiddenLimit {
         if self.is_full() || self.has_ballast() {
             return 0;
         }
-        // A page cache that turns over displaces an old ballast too. Without a measurement, growth could end the process.
+        // Refill before concluding that the cgroup is full, because page cache churn also displaces an old ballast. Treat an error as
+        // nothing fitting, because growing blindly could get the process killed.
         let mut missing = || (BALLAST_BYTES - self.refill_ballast().unwrap_or(0)) as u64;
-        // A system that reclaims ahead of need takes new pages now and then without any limit.
+        // Confirm a shortfall with a second refill. Proactive reclaim sometimes takes new pages even when no limit is reached.
         if missing() == 0 { 0 } else { missing() }
     }
 

@@ -16,17 +16,18 @@ impl DurableState {
     pub(crate) fn apply(&self, change: IndexChange, previous: Option<Location>) -> Vec<u64> {
         match change {
             IndexChange::Insert { description, upload, claim, renews, .. } => {
-                // Parts first, so that a reader that finds the record also finds them.
+                // Insert the body parts first, so that a reader that finds the object also finds all its parts.
                 let mut displaced = self.insert_parts(claim.iter().flat_map(BodyClaim::last));
                 let mut is_displaced = false;
                 let location = description.location();
-                // A key keeps its marks of use, and a ghost counts as one. A body in parts has taken its ghost already.
+                // An overwritten key inherits its use count. A new key starts at 1 if it was recently evicted (has a ghost entry). For a
+                // multi-part body, the ghost entry was consumed earlier.
                 let marks = previous.map_or_else(
                     || u64::from(self.catalog.ghosts.take(description.hash)),
                     Location::freq,
                 );
                 match self.insert_entry(description.hash, location.with_freq(marks)) {
-                    // The object was evicted since the change was accepted, and its body is being removed.
+                    // Undo the metadata update: the object was evicted after the change was accepted, and its body is being removed.
                     Ok(None) if renews => {
                         self.catalog
                             .subtract_live_bytes(self.catalog.index.remove(description.hash));
@@ -34,7 +35,7 @@ impl DurableState {
                     }
                     Ok(was) => {
                         claim.into_iter().for_each(BodyClaim::disarm);
-                        // A renewed object keeps its body.
+                        // Free the replaced object's body parts, unless this is a metadata update that still uses them.
                         was.filter(|_| !renews)
                             .into_iter()
                             .for_each(|was| self.catalog.queue_orphaned_parts(was));
@@ -50,8 +51,7 @@ impl DurableState {
                         description.hash,
                     );
                 }
-                // Observers were notified of the purge, which covers this upload, so they are not notified of its
-                // store.
+                // Do not report the store if a purge already covers it, because observers have been notified of that purge.
                 if !renews && !self.catalog.rules.is_purged(&description) {
                     self.catalog.observer.stored(&description.meta.key, &description.meta);
                     if is_displaced {
@@ -59,14 +59,14 @@ impl DurableState {
                     }
                 }
                 self.catalog.descriptions.insert(description);
-                // From here on a sweep finds the object.
+                // Unregister the upload only now that the object is in the index, where a purge's cleanup will find it.
                 drop(upload);
                 displaced
             }
             IndexChange::Parts(parts) => self.insert_parts(&parts),
             IndexChange::Move { hash, to, .. } => match self.insert_entry(hash, to) {
                 Ok(Some(_)) => Vec::new(),
-                // It was dropped since the change was accepted, and a sweep may count on that.
+                // The entry was dropped after the move was accepted. Remove it again, because a purge's cleanup may rely on it being gone.
                 Ok(None) => {
                     self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
                     vec![hash]

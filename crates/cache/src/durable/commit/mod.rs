@@ -5,9 +5,9 @@
 //! segment. A new key is not flushed, because losing it is only a miss. Only this thread inserts into the index, and it
 //! does so in journal order, so replaying the journal rebuilds the index.
 //!
-//! Some changes of a key need no flush of their own: a renewal, and a removal that no client waits for. The removal of
-//! an entry that the full index displaced or a reader dropped is journaled by the next batch. If such a key is stored
-//! again before the next flush, the store is flushed, because a crash could otherwise bring back the older bytes.
+//! Metadata updates, and removals that no client waits for, do not trigger a flush. If an entry is dropped by a reader or because the index
+//! is full, the next batch journals its removal. Storing any such key again before the next flush does trigger a flush, because a crash
+//! could otherwise bring back the older bytes.
 mod apply;
 
 use std::collections::{HashMap, HashSet};
@@ -43,7 +43,8 @@ pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
         }
     };
     while let Some(first) = queue.0.recv() {
-        // Read before the queue, so that the batch has the change of a caller that gave up.
+        // Fetch the purges to retry before draining the queue. If a caller gave up on a queued purge, its original change is then in the
+        // batch too.
         let overdue = durable.catalog.rules.next_overdue();
         let mut batch = vec![first];
         while batch.len() < MAX_BATCH
@@ -53,7 +54,8 @@ pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
         }
         commit_batch(durable, &mut writer, batch, overdue);
     }
-    // After refused changes, the next start would otherwise find them in the journal, or would miss the overdue purges.
+    // Before exiting, overwrite the journal blocks of failed batches and retry failed purges. Recovery would otherwise replay the failed
+    // changes, or miss the purges.
     let rules = &durable.catalog.rules;
     while durable.committer.journal.head() < writer.written_below || rules.has_overdue() {
         let overdue = rules.count_overdue();
@@ -70,15 +72,15 @@ fn commit_batch(
     batch: Vec<QueuedChange>,
     mut overdue: Vec<PurgeTarget>,
 ) {
-    // Taken after the batch was received, so that it includes the opening of every segment that the batch refers to.
+    // Collect the newly opened segments after receiving the batch, so that every segment that the batch refers to is journaled first.
     let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
     let mut decided =
         Decided { records: opens.iter().map(segment_open_record).collect(), ..Decided::default() };
-    // While batches fail, these add up. They must not outgrow the journal.
+    // Limit the pending removals. They accumulate while journal writes fail, and must still fit into the journal.
     if writer.displaced.len() < MAX_UNFLUSHED {
         writer.displaced.extend(durable.catalog.dropped.take());
     }
-    // A key that was stored again in the batch that displaced it stays.
+    // Do not journal a removal for a key that is back in the index, because it was stored again after being dropped.
     writer.displaced.retain(|hash| durable.catalog.index.find(*hash).is_none());
     decided
         .records
@@ -88,7 +90,8 @@ fn commit_batch(
     for op in batch {
         decided.add(durable, op, &mut writer.unflushed);
     }
-    // Last, because a removal is reported only if it finds its object, and a repeated one never is.
+    // Add retries last. A retry never notifies observers, so if it removed the object before the original request did, the removal would go
+    // unreported.
     overdue.retain(|target| decided.add_purge_retry(durable, target, &mut writer.unflushed));
     let head = match writer.write(durable, &decided) {
         Ok(head) => head,
@@ -105,7 +108,8 @@ fn commit_batch(
         drop(op.held);
     }
     durable.catalog.rules.remove_overdue(&overdue);
-    // Published once all changes before it are applied, because the replay of a checkpoint starts here.
+    // Advance the journal position only after the batch is applied. A checkpoint assumes that the index has all changes before that
+    // position.
     durable.committer.journal.mark_applied_below(head);
     if answers.iter().any(|(_, committed)| committed.version.is_some()) {
         durable.catalog.free_ahead_if_low();
@@ -139,7 +143,7 @@ struct Decided {
     rejected: Vec<(CommitReply, CommitOutcome)>,
     records: Vec<JournalRecord>,
     overlay: HashMap<u64, Option<Location>>,
-    /// Encoded lengths of the purges in the batch.
+    /// The encoded size in bytes of each purge rule accepted in this batch. Used to check whether another rule still fits.
     purges: Vec<usize>,
     sync: bool,
 }
@@ -170,16 +174,15 @@ impl Decided {
                     upload.retags && (upload.overlaps_purge_rule() || !self.purges.is_empty());
                 let applied = matches_expected(*current, previous) && !may_escape;
                 if applied && upload.is_purged() {
-                    // The upload began before the purge, so it counts as stored before it. It is not inserted, and
-                    // nothing can come back.
+                    // The key was purged during the upload. Report success without inserting, as if the object had been stored and then
+                    // purged.
                     return self.rejected.push((op.reply, op.change.outcome(true, None)));
                 }
                 if applied {
-                    // Journaled before the record, so that no crash can leave a record without its parts.
+                    // Journal the body parts before the object, so that a crash cannot leave an object without its parts.
                     self.add_parts(claim.as_ref().map_or(&[][..], BodyClaim::last));
                     self.overlay.insert(hash, Some(location));
-                    // A renewed object needs no flush: its body stays, and a crash may bring back only its former
-                    // description.
+                    // A metadata update needs no flush. The body is unchanged, so a crash can only bring back the old metadata.
                     if *renews {
                         unflushed.insert(hash);
                     } else {
@@ -196,7 +199,8 @@ impl Decided {
             }
             IndexChange::Move { hash, from, to, units } => {
                 let previous = now(&self.overlay, *hash);
-                // An overdue removal that names the old place would miss the new one.
+                // Reject the move if a failed removal of this object awaits a retry. The retry targets the old location, and would miss the
+                // moved object.
                 let applied = previous.is_some_and(|p| p.is_same_extent(*from))
                     && !durable.catalog.rules.is_removal_overdue_at(*hash, *from);
                 if applied {
@@ -221,12 +225,11 @@ impl Decided {
                     );
                     unflushed.extend(previous.map(|_| *hash));
                     if matches!(why, RemovalCause::Purged { .. }) {
-                        // Removes the committed object, and keeps uploads that are under way out of the index.
+                        // A purge also applies to uploads of this key that are in progress, so keep them out of the index.
                         durable.catalog.rules.purge_uploads(*hash);
                     }
                 }
-                // Journaled even if the index has no entry, because an evicted extent may be reachable again after a
-                // crash.
+                // Journal the removal even if the key is not in the index, because a crash could otherwise bring back an evicted object.
                 (JournalRecord::Remove { hash: *hash }, previous, applied)
             }
             IndexChange::Free { seq, first } => {
@@ -307,7 +310,8 @@ fn segment_open_record(opened: &SegmentOpening) -> JournalRecord {
 /// Appends blocks to both copies of the journal, which is a ring buffer on the disk.
 struct JournalWriter {
     block: straightway_buffer::PooledBuffer,
-    /// The highest journal block known to be flushed. If this block or an earlier one is missing at recovery, the cache starts empty.
+    /// The number of the last journal block known to be flushed. It is recorded in each new block, so that recovery can detect the loss of
+    /// a flushed block and start with an empty cache.
     synced: u64,
     /// The disk's count of failed flushes at the last successful journal write. A higher count later means that journal blocks may have
     /// been lost. `None` at startup and after an error, which makes the next write flush the disk first.
@@ -352,8 +356,8 @@ impl JournalWriter {
         let failed_flushes = if let Some(known) = known {
             known
         } else {
-            // Recovery ends at the first missing block, and would silently drop the flushed changes behind it. So this
-            // batch declares all earlier blocks flushed.
+            // Flush, and record in the new blocks that all earlier blocks are durable. If an earlier block was lost, recovery then detects
+            // the gap instead of silently dropping the changes after it.
             let failed_flushes = durable.disk.flush()?;
             self.synced = head.saturating_sub(1);
             failed_flushes

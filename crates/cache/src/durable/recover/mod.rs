@@ -1,4 +1,4 @@
-//! Recovery: restores the index and the map from the newest undamaged checkpoint and the journal after it. It reads no
+//! Recovery: restores the index and the space allocation map from the newest intact checkpoint and the journal after it. It reads no
 //! objects.
 mod shrink;
 
@@ -81,7 +81,8 @@ pub(crate) fn recover(
         }
     }
     heads.sort_by_key(|(head, _)| std::cmp::Reverse(head.number));
-    // Not simply that of the older checkpoint: damage that has passed its checksum may put it behind the journal's end.
+    // Take the minimum over both checkpoints. The older one normally starts first, but undetected corruption could put its start past the
+    // end of the journal.
     let oldest = heads.iter().map(|(head, _)| head.journal_start).min();
     for (head, base) in &heads {
         let enough = estimate_index_memory(head.entries);
@@ -98,7 +99,7 @@ pub(crate) fn recover(
                 let mut state = State { index, map, purges, layout };
                 let mut journal = replay(device, layout, epoch, head, &mut state, &mut damage)?;
                 journal.from = oldest.unwrap_or(head.journal_start);
-                // Its number must not be used again, even if the newest checkpoint is damaged.
+                // Continue numbering from the newest checkpoint, even if it is damaged, so that no checkpoint number is reused.
                 journal.number = heads[0].0.number;
                 journal.gap |= heads.len() < 2 || head.number != journal.number;
                 if !journal.lost {
@@ -344,7 +345,8 @@ fn read_intact_block(
             }
             other => {
                 bad += 1;
-                // A flushed block is in both copies.
+                // A flushed block is in both copies. If this copy holds zeros or a different valid block, the wanted block was never
+                // flushed.
                 is_unwritten |= other.is_ok() || block == ZERO_BLOCK;
             }
         }
@@ -378,7 +380,8 @@ fn scan_ahead(
                     let found = read_block(device, at + n as u64 * BLOCK_BYTES)?;
                     block.copy_from_slice(&found.unwrap_or(ZERO_BLOCK));
                     if found.is_none() {
-                        // It may be left over from an interrupted write, and readable at the next start.
+                        // Skip a full ring of block numbers. The unreadable block may be left from an interrupted write, and must not be
+                        // replayed if it becomes readable later.
                         max_seen = max_seen.max(seq + u64::from(layout.journal_blocks));
                     }
                 }
@@ -422,7 +425,7 @@ impl State<'_> {
                 self.map.skip_seq_to(seq + 1);
             }
             JournalRecord::Purge(rule) => {
-                // A fuzzy checkpoint may have this change already.
+                // Avoid adding the rule twice. The checkpoint was written while changes continued, so it may already contain the rule.
                 let purges = &mut self.purges;
                 purges.generation = purges.generation.max(rule.generation);
                 if !purges.rules.iter().any(|known| known.generation == rule.generation) {
@@ -434,7 +437,7 @@ impl State<'_> {
 
     fn insert(&self, hash: u64, location: Location) {
         if self.index.insert(hash, location).is_err() {
-            // Treated as evicted, because an older location must not stay valid.
+            // The index is full. Treat the object as evicted, so that the key does not keep pointing to an older version.
             self.index.remove(hash);
         }
     }
@@ -446,9 +449,9 @@ impl State<'_> {
         let known = self.map.segment(first).filter(|segment| segment.seq == seq);
         let new = (self.map.next_age(), self.map.region_offset(first));
         let (age, cursor) = known.map_or(new, |known| (known.age, known.cursor));
-        // A checkpoint taken after this record may have a longer version of the segment ...
+        // Use the larger size, because the checkpoint may be newer than this record and the segment may have grown in between.
         let regions = known.map_or(regions, |known| known.regions.max(regions));
-        // ... or a younger segment in its place.
+        // Ignore this record if the checkpoint already has a newer segment in the same regions.
         let younger = self.map.leaders_in(first..first.saturating_add(regions));
         if younger
             .iter()
@@ -476,8 +479,8 @@ impl State<'_> {
     }
 }
 
-/// Finishes recovery after the journal replay. Shrinks the index if requested, drops entries that point into freed space, and recounts each
-/// segment's live bytes.
+/// Finishes recovery after the journal replay. Shrinks the index to `index_memory` bytes if `shrinks` is true, drops entries that point
+/// into freed space, and recounts each segment's live bytes.
 fn finish_recovery(
     state: State<'_>,
     (index_memory, shrinks): (u64, bool),
@@ -492,7 +495,8 @@ fn finish_recovery(
         index = shrink::shrink(&index, &mut map, index_memory);
     }
     let some_dropped = index.len() < found;
-    // The journal has no record of their removal, so they must not come back when their keys are stored again.
+    // Force new checkpoints if shrinking dropped entries. Those removals are not journaled, so a crash could bring the old objects back
+    // after their keys are stored again.
     journal.gap |= some_dropped;
     let mut separated = (some_dropped || !was_closed).then(OrphanSearch::default);
     let mut entries = Vec::new();
@@ -512,15 +516,16 @@ fn finish_recovery(
     }
     map.resume(BLOCK_BYTES);
     if !was_closed {
-        // Extents whose records were lost may lie behind the cursors. If a key were stored at such a place again, and
-        // only its record survived the next power failure, the record would lead to the older extent.
+        // Close all open segments after a crash, because unjournaled objects may lie past their write cursors. If the same key were
+        // rewritten there and a power failure lost the data but not the journal record, the key would point to the old object.
         let open: Vec<u32> =
             map.segments().filter(|segment| segment.open).map(|segment| segment.first).collect();
         for leader in open {
             map.close(leader);
         }
     }
-    // The blocks since the checkpoint make two starts from the same checkpoint differ.
+    // Skip segment sequence numbers that may have been used. Adding the journal's growth since the checkpoint makes two recoveries from the
+    // same checkpoint choose different numbers.
     map.skip_seq_to(map.next_seq() + SEQ_SKIP + (journal.head - journal.newest));
     let stored = Some(head.stored).filter(|_| was_closed);
     RecoveredState { index, index_memory, map, journal, purges, separated, stored, damage }

@@ -9,7 +9,7 @@ use crate::table::{self, IndexTable};
 /// leave a large object incomplete.
 pub(super) fn shrink(index: &IndexTable, map: &mut SpaceMap, memory: u64) -> IndexTable {
     let room = table::entries_in(memory);
-    // If objects must be dropped, drop enough that the reclaimer does not evict more at once.
+    // If objects must be dropped, leave a sixteenth of the index free, so that eviction does not start again immediately.
     let max_entries = if index.len() > room { room / 16 * 15 } else { room };
     let mut age_of = |location: Location| map.segment_of_mut(location).map(|segment| segment.age);
     let mut entries_by_age: BTreeMap<u64, u64> = BTreeMap::new();
@@ -34,7 +34,7 @@ pub(super) fn shrink(index: &IndexTable, map: &mut SpaceMap, memory: u64) -> Ind
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
-            // The sorted keys take few entries, and a long time to collect again.
+            // Always retain internal data such as the sorted key list. It needs few entries, and is slow to rebuild.
             let stays = location.role() == ExtentRole::Internal
                 || age_of(location).is_some_and(|age| age >= oldest) && smaller.len() < max_entries;
             if stays && smaller.insert(hash, location).is_err() {

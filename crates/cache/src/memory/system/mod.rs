@@ -128,7 +128,8 @@ impl SystemMemory {
                 version.limit(folder, folder == group_folder)?.filter(|limit| *limit < total);
             groups.extend(limit.map(|limit| (version, folder.to_owned(), limit)));
         }
-        // Only the true root of version 2 lacks this file. Version 1 tells the limits above a container.
+        // In cgroup v2, only the real root lacks `cgroup.type`, so finding that file means that ancestors are hidden. Version 1 reports the
+        // limits of hidden ancestors anyway.
         let is_hidden = version == CgroupVersion::Two && mount.folder.join("cgroup.type").exists();
         Ok(Limits { groups, is_hidden })
     }
@@ -160,7 +161,7 @@ impl Mount {
 impl CgroupVersion {
     fn limit(self, folder: &Path, is_own: bool) -> io::Result<Option<u64>> {
         let limits = match self {
-            // The second one includes the ancestors that a container does not show.
+            // `hierarchical_memory_limit` also covers ancestor cgroups that are not visible inside a container.
             Self::One if is_own => [
                 read_number(folder, "memory.limit_in_bytes")?,
                 parse_field(&read_text(folder, "memory.stat")?, "hierarchical_memory_limit"),
@@ -173,7 +174,8 @@ impl CgroupVersion {
 
     /// Reads a cgroup's memory usage as `(total bytes, reclaimable page cache bytes)`.
     fn usage(self, folder: &Path) -> io::Result<(u64, u64)> {
-        // Not `cache` or `file`, which include tmpfs and locked pages.
+        // Count only the active and inactive file pages. The `cache` and `file` totals include tmpfs and locked pages, which cannot be
+        // dropped.
         let (usage, of_files) = match self {
             Self::One => ("memory.usage_in_bytes", ["total_inactive_file", "total_active_file"]),
             Self::Two => ("memory.current", ["inactive_file", "active_file"]),
@@ -212,7 +214,7 @@ fn unescape(path: &str) -> String {
 /// Reads a file, and returns an empty string if the file is missing or unreadable. Fails only if the process is out of descriptors or
 /// memory.
 fn read_text(folder: &Path, name: &str) -> io::Result<String> {
-    // These files state no length, so an empty buffer would grow in many short reads.
+    // Preallocate the buffer. These pseudo-files report no length, so an empty buffer would grow through many short reads.
     let mut text = String::with_capacity(4096);
     let read = File::open(folder.join(name))
         .and_then(|file| file.take(u64::MAX).read_to_string(&mut text));
