@@ -53,7 +53,7 @@ struct Progress {
     written: Option<Arc<dyn Written>>,
     readers: BTreeMap<u64, Waiting>,
     next_reader: u64,
-    /// The number of [`KeptBytes`] handles.
+    /// The number of live [`KeptBytes`] guards. While there are any, buffered bytes are not trimmed from memory as they reach the store.
     keepers: usize,
 }
 
@@ -66,7 +66,7 @@ enum End {
     Left,
 }
 
-/// The state of one reader that the writer needs: its offset and its waker.
+/// A reader's offset and waker, which the writer uses to apply backpressure and to announce new bytes.
 #[derive(Debug, Default)]
 struct Waiting {
     at: u64,
@@ -89,8 +89,8 @@ impl Progress {
         (skipped < piece.len()).then(|| piece.slice(skipped..))
     }
 
-    /// Returns the offset of the slowest reader, or `None` without readers. Ignores the readers that the download no longer waits for (see
-    /// [`Reader::overtake`]), unless only such readers remain.
+    /// Returns the offset of the slowest reader that the download must wait for, or `None` if there are no readers. Readers left behind by
+    /// [`Reader::overtake`] count only if no others remain.
     fn slowest_offset(&self) -> Option<u64> {
         self.readers.values().map(|reader| (reader.is_overtaken, reader.at)).min().map(|(_, at)| at)
     }
@@ -107,7 +107,7 @@ impl Progress {
             return;
         }
         if self.stored && self.arrived - self.start() > COPY_BYTES {
-            // Readers go on with the stored body.
+            // Free the buffer, because readers can now continue from the stored body.
             self.recent.clear();
         }
         while self.arrived - self.start() > RECENT_BYTES && self.recent.len() > 1 {
@@ -235,7 +235,7 @@ impl Arrival {
         }
     }
 
-    /// Passes the `last` bytes to the readers, if some were withheld, and marks the body as complete.
+    /// Marks the body as complete. First passes `last` to the readers: the final chunk, if it was withheld until the digest was verified.
     pub(crate) fn finish(&self, last: Option<Bytes>) {
         if let Some(last) = last {
             self.publish(last);
@@ -305,8 +305,8 @@ impl Publisher {
         self.0.progress.lock().written = written;
     }
 
-    /// Ends the transfer, so that readers get [`Next::Elsewhere`] for the remaining bytes. `stored`
-    /// says whether the store already has the body.
+    /// Ends the transfer early. Readers get [`Next::Elsewhere`], which tells them to fetch the remaining bytes from another source.
+    /// `stored` says whether the store already has the body.
     pub fn leave(&self, stored: bool) {
         self.0.progress.lock().stored |= stored;
         self.0.end(End::Left);
@@ -339,7 +339,8 @@ pub struct Reader {
     id: u64,
     at: u64,
     end: Option<u64>,
-    /// Whether the reader may still read old bytes through [`Written`] after storing has succeeded or failed. Set by [`Self::stay`].
+    /// Whether the reader may keep reading earlier bytes from the store's partial copy ([`Written`]) after storing has succeeded or failed.
+    /// Normally it must then switch to another source. Set by [`Self::stay`].
     stays: bool,
     /// The pending read from the store. The mutex is never locked. It only makes the reader `Sync`,
     /// which some types of HTTP bodies must be.
@@ -372,11 +373,11 @@ impl Reader {
         self.at < progress.start() && progress.outcome() == Some(false)
     }
 
-    /// Lets a reader that got [`Next::Elsewhere`] continue with the bytes already written to the store ([`Written`]). Use this if the store
-    /// has rejected or lost the body.
+    /// Lets this reader continue after [`Next::Elsewhere`] told it to use another source. It then reads the bytes that have left memory
+    /// through [`Written`], the data written to the store so far. Use this if the store has rejected or lost the finished body.
     ///
-    /// Returns `true` if the body has arrived completely, or is still arriving without being stored. The reader can get [`Next::Elsewhere`]
-    /// again if some bytes were never written.
+    /// Returns whether the reader can continue. It can if the body has arrived completely, or is still arriving but no longer being stored.
+    /// The reader gets [`Next::Elsewhere`] again if it needs bytes that were never written.
     pub fn stay(&mut self) -> bool {
         let progress = self.arrival.progress.lock();
         self.stays = progress.end.map_or(progress.unstored, |end| end == End::Whole);
@@ -424,7 +425,8 @@ impl Reader {
             let written = progress.written.clone().filter(|_| may_copy);
             drop(progress);
             let Some(written) = written else { return Poll::Ready(Next::Elsewhere) };
-            // The store may have bytes that are withheld.
+            // Read no further than `start`, where the in-memory bytes begin. The store may already have the last chunk, which readers must
+            // not see until the digest is verified.
             let max_len = usize::try_from(COPY_BYTES.min(start - self.at)).unwrap_or(usize::MAX);
             self.copying = Some(Mutex::new(written.copy(self.at, max_len)));
             return self.poll_next(cx);

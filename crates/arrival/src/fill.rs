@@ -50,10 +50,10 @@ pub enum Unfilled<U, S> {
     Store(S),
 }
 
-/// Writes a body to a store, and passes it to its readers meanwhile.
+/// Copies a body from `upstream` to `sink`, while streaming it to the readers of `publisher`.
 ///
-/// After an error the readers wait until the publisher is dropped, or until it sends them elsewhere. If nothing was published yet, another
-/// call can begin again.
+/// After an error, readers wait until `publisher` is dropped or tells them to use another source. If no bytes have been published yet, the
+/// caller can retry with the same publisher.
 ///
 /// # Errors
 /// [`Unfilled`].
@@ -73,7 +73,8 @@ pub async fn fill<C: Into<Bytes>, U: Upstream<C>, S: Sink<C>>(
             if U::HAS_DIGEST {
                 return Err(Unfilled::Store(error));
             }
-            // Before the chunk is published: from then on, no reader may miss one.
+            // Mark the body as unstored before publishing this chunk. Readers can no longer catch up from the store, so publishing must not
+            // drop chunks that they still need.
             arrival.give_up_storing();
             storing = Err(error);
         }

@@ -46,8 +46,8 @@ impl<S: Send + 'static> BackgroundHasher<S> {
         }
     }
 
-    /// Uses batches of 2 MiB, which switch threads less often but hold more memory. Use this only
-    /// for work that does not grow with the number of clients.
+    /// Raises the batch size to 2 MiB, which means fewer thread switches but more memory per hasher. Use this only where the number of
+    /// hashers does not grow with the number of clients.
     #[must_use]
     pub fn in_long_batches(self) -> Self {
         Self { max_batch_bytes: LONG_BATCH_BYTES, ..self }
@@ -91,7 +91,8 @@ impl<S: Send + 'static> BackgroundHasher<S> {
         let add = self.add;
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
-        // A task of its own waits for the permit. The caller may not be polled while its client is slow, and would then keep it.
+        // Acquire the permit in a separate task. The caller's future may go unpolled while its client is slow, and would tie up the permit
+        // for that time.
         self.job = Some(tokio::spawn(async move {
             let core = HASH_PERMITS.acquire().await;
             let hashing = spawn_blocking(move || {

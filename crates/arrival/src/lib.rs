@@ -7,11 +7,11 @@
 //!                 |
 //!                 +--> Arrival --> Reader, Reader, ...
 //! ```
-//! [`fill()`] takes the body in at the pace of the upstream and of the store. Readers come and go, each at its own
-//! pace: the newest bytes are in memory and shared by reference, earlier ones are read from the store ([`Written`]). An
-//! upstream that loses its connection continues where it stopped. Only [`Next::End`] says that a body is whole.
+//! [`fill()`] downloads the body as fast as the upstream and the store allow. Readers can join or leave at any time, and each reads at its
+//! own pace. The newest bytes are shared in memory, and older bytes are read from the store ([`Written`]). An upstream that loses its
+//! connection resumes where it stopped. A reader must not treat the body as complete until it gets [`Next::End`].
 //!
-//! *Does not know:* where bodies come from, files, sockets, clocks.
+//! This crate does not know where bodies come from, and uses no files, sockets or clocks.
 mod arrival;
 mod fill;
 mod hashing;

@@ -48,18 +48,19 @@ impl Stored {
     /// # Ok::<(), http::Error>(())
     /// ```
     pub fn answer(&self, request: &RequestHead<'_>, complete_len: u64, now: Timestamp) -> Answer {
-        // Conditions count only where the answer would be 2xx (RFC 9110 §13.2.1).
+        // Preconditions apply only if the response would otherwise be 2xx (RFC 9110 §13.2.1).
         if !self.status().is_success() {
             return Answer::Whole;
         }
         let headers = request.headers();
         let etag = self.etag().map(HeaderValue::as_bytes);
         let validators = Validators { etag, modified: self.modified, now };
-        // A cache may ignore these, but must not refuse a request by them. Clients send `If-Match` with each range of a parallel download.
+        // Only the origin may reject a request for `If-Match` or `If-Unmodified-Since`, so forward the request if either fails. Serve it
+        // from the cache if they pass, because parallel downloads send `If-Match` with every range.
         if request.has.condition_of_origin && !validators.pass_preconditions(headers) {
             return Answer::Forward;
         }
-        // Without `Last-Modified`, the date of the response stands for it (RFC 9111 §4.3.2).
+        // If the response has no `Last-Modified`, compare `If-Modified-Since` with its `Date` instead (RFC 9111 §4.3.2).
         let dated = Validators { modified: self.modified.or(Some(self.date)), ..validators };
         if request.has.condition && dated.match_client_copy(headers) {
             return Answer::NotModified;
@@ -91,7 +92,7 @@ impl Stored {
             return strong_tag(&self.headers)
                 .is_some_and(|stored| stored.matches(&tag, Comparison::Strong));
         }
-        // Origins that send a tag without quotes take it back so.
+        // Also accept an exact match with an unquoted `ETag`. Origins that send such malformed tags accept them in `If-Range` too.
         self.has_safe_validator() && self.etag().is_some_and(|tag| tag == line)
             || self.strong_date().is_some_and(|modified| date::parse(line, now) == Some(modified))
     }

@@ -45,8 +45,8 @@ impl Forward {
 
 /// How this cache handled a request.
 ///
-/// Append the value to the fields of the response, so that those of other caches stay. Add none to an answer that is not based
-/// on a response of the origin, such as 504 (RFC 9211 §2).
+/// Append the value to the response's `Cache-Status` header, so that the entries of other caches are preserved. Do not add it to a response
+/// that the cache generated itself, such as a 504 (RFC 9211 §2).
 ///
 /// ```
 /// use http::StatusCode;
@@ -116,9 +116,10 @@ impl CacheStatus {
         Self { detail: Some(detail), ..self }
     }
 
-    /// Serialises the `Cache-Status` header value. Characters in `cache` and the detail that are not printable ASCII are omitted.
+    /// Serialises the `Cache-Status` header value, with `cache` as this cache's name. Characters that are not printable ASCII are omitted
+    /// from the name and the detail.
     ///
-    /// The value of a hit changes once a second, so it can be used for all hits of an object until then.
+    /// For a hit, the value changes only when `ttl` does, once a second. Callers can reuse it for all hits on the object until then.
     pub fn to_value(&self, cache: &str) -> HeaderValue {
         let mut text = Vec::with_capacity(96);
         push_token_or_string(&mut text, cache);

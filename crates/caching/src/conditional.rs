@@ -1,7 +1,7 @@
 //! Evaluates conditional requests (RFC 9110 §13), as a pure function of the request headers and the stored object.
 //!
-//! Conditions are looked at in the order of §13.2.2 and only where the request would otherwise succeed; the caller
-//! answers a GET of a missing object with 404 without asking here.
+//! Preconditions are evaluated in the order of §13.2.2, and apply only if the request would otherwise succeed. For example, the caller
+//! answers a GET of a missing object with 404 without calling this module.
 use http::header::{
     HeaderMap, HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE,
 };
@@ -50,7 +50,7 @@ pub(crate) struct Validators<'a> {
 }
 
 impl Validators<'_> {
-    /// Whether the `If-Match` precondition passes or, if that header is absent, `If-Unmodified-Since`.
+    /// Whether the request passes `If-Match`. If that header is absent, `If-Unmodified-Since` is checked instead.
     pub(crate) fn pass_preconditions(&self, headers: &HeaderMap) -> bool {
         if headers.contains_key(IF_MATCH) {
             return self.match_etag_list(headers, &IF_MATCH, Comparison::Strong);
@@ -109,10 +109,10 @@ pub fn range_applies(if_range: &[u8], current: Current<'_>) -> bool {
     }
 }
 
-/// Whether the `If-Range` date equals the object's modification time, and that second has passed.
+/// Whether the `If-Range` date equals the object's modification time, and that time is before the current second.
 ///
-/// Within the same second, a newer version could get the same date. The caller must check that no earlier version had that date (RFC 9110
-/// §8.8.2.2).
+/// HTTP dates have one-second resolution, so an object modified in the current second could change again without getting a new date. The
+/// caller must also check that no earlier version had the same date (RFC 9110 §8.8.2.2).
 pub fn is_date_of(if_range: &[u8], current: Current<'_>, now_ms: u64) -> bool {
     let changed = last_modified_of(current);
     date::parse(if_range, changed) == Some(changed) && changed.unix_ms() / 1000 < now_ms / 1000

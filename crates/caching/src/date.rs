@@ -11,7 +11,7 @@ const LAST_SECOND_OF_9999: u64 = 253_402_300_799;
 
 const WEEKDAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
-/// Length of `Wednesday`.
+/// The length of the longest weekday name, `Wednesday`.
 const MAX_WEEKDAY_LEN: usize = 9;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -63,7 +63,7 @@ pub fn format(time: Timestamp) -> String {
     let hour = second / 3600;
     let minute = second / 60 % 60;
     let second = second % 60;
-    // Without `format!`, which would take 2 % of a miss whose response has no `Date`.
+    // Build the string by hand. `format!` would take 2 % of the time of a cache miss that has to add a `Date` header.
     let mut text = String::with_capacity(FIXDATE_BYTES);
     let push = |text: &mut String, number: u64, after: &str| {
         text.extend([number / 10, number].map(|rest| char::from(b'0' + (rest % 10) as u8)));
@@ -196,7 +196,7 @@ fn seconds_since_epoch(year: u64, month: u64, day: u64, second: u64) -> Option<u
     if !(1..=days_in_month).contains(&day) {
         return None;
     }
-    // Years begin in March here, so that a leap day is the last one.
+    // Count years from March, so that a leap day is the last day of its year.
     let (year, month) =
         if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
     let leap_days = year / 4 - year / 100 + year / 400;
@@ -209,7 +209,7 @@ fn date_of(days: u64) -> (u64, u64, u64) {
     let days = days + DAYS_TO_EPOCH;
     let cycle = days / DAYS_IN_400_YEARS;
     let day = days % DAYS_IN_400_YEARS;
-    // Without the leap days before it, the day divides evenly into years.
+    // Subtract the leap days so far in this 400-year cycle, so that dividing by 365 gives the year.
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (year * 365 + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;

@@ -1,6 +1,6 @@
 //! Entity tags (RFC 9110 §8.8.3): parsed, and compared strongly or weakly.
 
-/// An entity tag as it stands in a header field, borrowed.
+/// An entity tag, borrowed from a header value.
 ///
 /// ```
 /// use straightway_caching::etag::{Comparison, EntityTag};
@@ -62,7 +62,7 @@ fn split_tag(text: &[u8]) -> Option<(EntityTag<'_>, &[u8])> {
     let inside = quoted.strip_prefix(b"\"")?;
     let end = inside.iter().position(|byte| *byte == b'"')?;
     let opaque = &inside[..end];
-    // etagc is %x21 / %x23-7E / obs-text.
+    // An entity tag may contain any byte except spaces, control characters and `"` (`etagc` in RFC 9110 §8.8.3).
     opaque
         .iter()
         .all(|byte| *byte >= 0x21 && *byte != 0x7f)

@@ -33,7 +33,7 @@ static BODY_HEADERS: [HeaderName; 5] =
 
 /// Removes the hop-by-hop headers: `Connection`, the headers that it lists, `Transfer-Encoding` and others.
 ///
-/// Call it for requests and responses before they are sent on. Stored responses do not have these fields.
+/// Call this before forwarding a request or response. Stored responses have already had these headers removed.
 ///
 /// ```
 /// use http::{HeaderMap, HeaderValue};
@@ -47,7 +47,7 @@ static BODY_HEADERS: [HeaderName; 5] =
 /// assert_eq!(headers.len(), 1);
 /// ```
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    // Most requests have none, and one pass over their names is cheaper than a search for each.
+    // Most requests have no hop-by-hop headers. One pass over the header names is cheaper than a lookup for each hop-by-hop header.
     if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
         return;
     }
@@ -66,9 +66,10 @@ pub(crate) fn remove_unstorable(
     directives: &ResponseDirectives,
 ) {
     remove_hop_by_hop(headers);
-    // Fields that `no-cache` names could be stored, but not used without validation (RFC 9111 §5.2.2.4).
+    // Remove the headers that `private` or `no-cache` lists. The RFC allows storing the `no-cache` ones, but they could not be served
+    // without revalidation (RFC 9111 §5.2.2.4).
     let named = directives.no_cache.fields().iter().chain(directives.private.fields());
-    // Without its `Vary`, the response would fit every request.
+    // Never remove `Vary`, because the stored response would then match every request.
     for name in PROXY_AUTH_HEADERS.iter().chain(named.filter(|name| **name != VARY)) {
         headers.remove(name);
     }

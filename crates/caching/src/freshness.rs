@@ -12,7 +12,7 @@ use crate::{Policy, Times, Timestamp, date};
 /// Maximum heuristic freshness lifetime of an error response, such as a 404.
 const MAX_HEURISTIC_ERROR_TTL: Duration = Duration::from_mins(1);
 
-/// The age and lifetime of a stored response. Derived once, so that a hit parses no field of the response.
+/// The age and freshness lifetime of a stored response. They are derived from the headers once, so that a cache hit need not parse them.
 ///
 /// ```
 /// use std::time::Duration;
@@ -55,8 +55,8 @@ impl Freshness {
     /// `Date` is ignored, because responses from an origin with a slow clock would all look old. If the local clock was set back to before
     /// the request, the absolute time difference is used.
     pub fn age(&self, now: Timestamp) -> Duration {
-        // Counted from the request, so that the age includes the response delay. An age of zero after the clock went back would
-        // keep the response fresh until the clock has caught up.
+        // Measure from the time of the request, so that the age includes the response delay. Use `abs_diff` in case the clock was set back,
+        // because clamping to zero would keep the response fresh until the clock caught up.
         Duration::from_secs(self.initial_age.into()) + now.abs_diff(self.requested)
     }
 
@@ -82,8 +82,8 @@ impl Freshness {
         i64::try_from(left).unwrap_or(i64::MAX) - i64::try_from(over).unwrap_or(i64::MAX)
     }
 
-    /// Whether the response must be validated before each use, fresh or not: because of `no-cache` (RFC 9111 §5.2.2.4), because it
-    /// was invalidated (RFC 9111 §4.4), or because an [update](crate::Stored::updated) forbids storing it.
+    /// Whether the response must be revalidated before each use, even while fresh. This is the case if it has `no-cache` (RFC 9111
+    /// §5.2.2.4), was invalidated (RFC 9111 §4.4), or got a directive such as `no-store` in a [header update](crate::Stored::updated).
     pub fn must_validate(&self) -> bool {
         self.must_validate
     }
@@ -129,7 +129,8 @@ impl Freshness {
                 directives.stale_while_revalidate.unwrap_or(policy.stale_while_revalidate),
             ),
             stale_if_error: directives.stale_if_error.map(saturating_secs),
-            // An update can forbid storing a response that is stored already. Each use then needs a validation.
+            // A header update, such as a 304, can add `no-store` or `private` to a response that is already stored. The response must then
+            // be revalidated before each use.
             must_validate: no_cache
                 || times.validated.is_none()
                 || refusal_by_directives(status, directives).is_some(),
@@ -204,7 +205,7 @@ fn explicit_lifetime(
     directives.s_maxage.or(directives.max_age).or_else(|| {
         let mut lines = headers.get_all(EXPIRES).iter();
         let first = lines.next().filter(|_| !directives.targeted)?;
-        // A value that is not a date, or contradicts another, has expired already (RFC 9111 §5.3).
+        // Treat the response as already expired if `Expires` is not a valid date or has conflicting values (RFC 9111 §5.3).
         let expires =
             date::parse(first.as_bytes(), date).filter(|_| lines.all(|line| line == first));
         Some(expires.map_or(Duration::ZERO, |expires| expires.since(date)))
@@ -226,7 +227,8 @@ fn implicit_lifetime(
         let modified = date_of(headers, &LAST_MODIFIED, date).unwrap_or(date);
         let unchanged = date.since(modified).as_secs();
         let share = unchanged.saturating_mul(policy.heuristic_percent.into()) / 100;
-        // The date of an error is that of the error page, and says nothing about when the resource will appear.
+        // Cap the lifetime of error responses. Their `Last-Modified` describes the error page, and says nothing about when the resource
+        // will become available.
         let max_lifetime =
             if status.as_u16() < 400 { MAX_DELTA_SECONDS } else { MAX_HEURISTIC_ERROR_TTL };
         Duration::from_secs(share).min(policy.heuristic_max).min(max_lifetime)

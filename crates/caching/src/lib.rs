@@ -9,18 +9,19 @@
 //!                                                                |
 //!                                                                +--> Policy::store --> Stored
 //! ```
-//! [`Policy`] holds the operator's choices for a shared cache. [`Stored`] is the head of a stored response; the
-//! caller keeps it with the body. Every time is passed in.
+//! [`Policy`] holds the operator's settings for a shared cache. [`Stored`] is the status and headers of a cached response, which the caller
+//! stores with the body. The crate never reads the clock, so the caller passes in all timestamps.
 //!
-//! The caller removes the fields that end with the client's connection ([`remove_hop_by_hop`]) before it passes a request to any
-//! rule. Otherwise clients can have responses stored for requests that the origin never saw ([`RequestHead`]).
+//! The caller must remove hop-by-hop headers ([`remove_hop_by_hop`]) before passing a request to this crate. Otherwise a client could
+//! poison the cache, by getting a response stored for request headers that the origin never saw ([`RequestHead`]).
 //!
-//! The caller keeps the bodies, and the heads beside them ([`Stored::to_bytes`]), under the URI that it asks the origin for. It
-//! stores a body only if it arrived completely, and it sends one request to the origin where several clients wait for the same
-//! response. The decision on a fresh hit parses no cache directive of the response and allocates nothing.
+//! The caller stores each body and its serialised head ([`Stored::to_bytes`]) under the origin's URI. It must store a body only if the body
+//! arrived completely, and it collapses concurrent requests for the same response into one origin request. A fresh hit needs no allocation
+//! and no parsing of the response's cache directives.
 //!
-//! *Implements:* RFC 9111 (caching), 5861 (stale responses), 8246 (`immutable`), 9211 (`Cache-Status`), 9213 (targeted fields),
-//! and of RFC 9110 conditions, ranges and `HEAD` as far as caches apply them. *Does not know:* bodies, connections.
+//! This crate implements RFC 9111 (caching), 5861 (stale responses), 8246 (`immutable`), 9211 (`Cache-Status`) and 9213 (targeted fields).
+//! It also implements the rules of RFC 9110 for preconditions, ranges and `HEAD` that apply to caches. It does not handle bodies or
+//! connections.
 #![forbid(unsafe_code)]
 
 mod answer;

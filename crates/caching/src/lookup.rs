@@ -35,7 +35,7 @@ pub enum Failure {
 impl Policy {
     /// Decides how to answer a request, given all stored responses with its URI.
     ///
-    /// A fresh response is found without allocating, unless it varies by a field that the request has on several lines.
+    /// Finding a fresh response does not allocate, unless the request repeats a header that the response lists in `Vary`.
     ///
     /// ```
     /// use straightway_caching::{Forward, Lookup, Policy, Stored, Timestamp};
@@ -53,7 +53,7 @@ impl Policy {
         variants: &'a [V],
         now: Timestamp,
     ) -> Lookup<'a, V> {
-        // All other methods are forwarded before anything else (RFC 9111 §4).
+        // Only `GET` and `HEAD` can be served from the cache, so forward other methods without further checks (RFC 9111 §4).
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return Lookup::Forward(Forward::Method);
         }
@@ -91,7 +91,7 @@ impl Policy {
                 Lookup::Serve(variant)
             };
         }
-        // With `max-age` alone, the client accepts no stale response (RFC 9111 §5.2.1.1).
+        // A client that sends `max-age` without `max-stale` does not accept a stale response (RFC 9111 §5.2.1.1).
         let unwanted = unwanted || request.max_age.is_some() && request.max_stale.is_none();
         if !unwanted && !freshness.never_stale() {
             let stale_for = freshness.stale_for(now);
@@ -105,8 +105,8 @@ impl Policy {
         Lookup::Validate(variant, Forward::Stale)
     }
 
-    /// Whether a client may force revalidation of a fresh response. The response must have a validator, and `immutable` yields only to
-    /// `no-cache`. Revalidations are also rate-limited, because each costs an origin request.
+    /// Whether a client may force revalidation of a fresh response. The response must have a validator. If it is `immutable`, the request
+    /// must have `no-cache`. Forced revalidations are also rate-limited, because each costs an origin request.
     fn may_force_validation(
         &self,
         request: &RequestDirectives,
@@ -116,7 +116,7 @@ impl Policy {
         let validated = stored.times().validated;
         let is_due =
             validated.is_none_or(|time| now.abs_diff(time) >= self.client_validation_interval);
-        // Only `no-cache` asks for more than `immutable` promises (RFC 8246 §2.1).
+        // An `immutable` response does not change while fresh, so revalidate it only if the client insists with `no-cache` (RFC 8246 §2.1).
         let is_pointless = stored.freshness().is_immutable() && !request.no_cache;
         stored.has_validator() && is_due && !is_pointless
     }
@@ -142,7 +142,8 @@ impl Policy {
         if freshness.is_fresh(now) {
             return true;
         }
-        // 500 often means that this request is at fault, so the response must ask for it.
+        // A 500 is often caused by the request rather than an outage, so serve a stale response only with an explicit `stale-if-error`
+        // directive.
         let default = if status == 500 { None } else { Some(self.stale_if_error) };
         let limit = freshness.stale_if_error().or(default);
         let limit = limit.max(request.directives().stale_if_error);

@@ -1,4 +1,4 @@
-//! Heads of requests and responses, borrowed from wherever the caller has them.
+//! Borrowed views of request and response heads.
 use http::{HeaderMap, Method, StatusCode, Uri, request, response};
 
 use crate::RequestDirectives;

@@ -1,8 +1,8 @@
-//! Values of request fields in a normal form, which is equal for values with the same meaning (RFC 9111 §4.1).
+//! Normalises request header values, so that equivalent values compare equal when matching `Vary` (RFC 9111 §4.1).
 //!
-//! Space around commas means nothing in a list. The fields that negotiate content (RFC 9110 §12.5) also allow to ignore space
-//! around `;` and `=`, case and the default weight, and `Accept-Encoding` the order. Languages and types keep theirs, because some
-//! origins take it for a preference. The syntax of all other fields is unknown, so their members are compared byte for byte.
+//! Whitespace around commas is always ignored. For content negotiation headers (RFC 9110 §12.5), so are case, `q=1` and whitespace around
+//! `;` and `=`. Order is ignored only in `Accept-Encoding`, because some origins treat the order of languages and media types as a
+//! preference. Other headers have an unknown syntax, so their list members are compared byte for byte.
 use http::HeaderName;
 use http::header::{ACCEPT, ACCEPT_ENCODING, ACCEPT_LANGUAGE};
 

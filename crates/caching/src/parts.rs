@@ -121,7 +121,7 @@ pub fn missing(wanted: Range<u64>, held: &[Range<u64>]) -> Vec<Range<u64>> {
         |held: &&Range<u64>| !held.is_empty() && held.start < wanted.end && wanted.start < held.end;
     let mut held: Vec<_> = held.iter().filter(overlaps).collect();
     held.sort_unstable_by_key(|held| held.start);
-    // All bytes before this position are held or listed.
+    // Every wanted byte before `at` is either covered by `held` or already in `missing`.
     let mut at = wanted.start;
     let mut missing = Vec::new();
     for held in held {

@@ -41,9 +41,8 @@ pub struct Policy {
     pub not_found_lifetime: Option<Duration>,
     /// Maximum lifetime of a 5xx response, regardless of its headers. Default: 10 seconds.
     pub error_lifetime_max: Duration,
-    /// How long a stale response may be used while it is validated, unless the response sets its
-    /// own limit (RFC 5861 §3). A change applies to responses that are stored or updated after it.
-    /// Default: not at all.
+    /// How long a stale response may be served during background revalidation, unless the response sets its own limit (RFC 5861 §3).
+    /// Changing this setting affects only responses that are stored or updated later. Default: zero.
     pub stale_while_revalidate: Duration,
     /// How long a stale response may be used if the origin cannot be reached or answers 429, 502,
     /// 503 or 504, unless the response sets its own limit (RFC 9111 §4.2.4). A change applies to
@@ -55,8 +54,9 @@ pub struct Policy {
     /// Whether the cache keeps `Set-Cookie`. Default: false, so that one client's cookie
     /// is not given to others.
     pub keep_set_cookie: bool,
-    /// Whether a response with `Vary: Accept-Language` also matches any request whose most preferred language is the response's
-    /// `Content-Language`. This saves origin requests, but RFC 9111 §4.1 requires equal headers. Default: false.
+    /// Whether a response with `Vary: Accept-Language` also matches any request whose preferred language is the response's
+    /// `Content-Language`. This saves origin requests, but deviates from RFC 9111 §4.1, which requires matching `Accept-Language` headers.
+    /// Default: false.
     pub match_language: bool,
     /// Whether a response with `Vary: Accept-Encoding` also matches a request whose `Accept-Encoding` differs but selects the same content
     /// coding ([`Stored::shared_coding`](crate::Stored::shared_coding)). Default: false.

@@ -1,8 +1,8 @@
 //! Which bytes a `Range` header asks for (RFC 9110 §14): a pure function of the header and the object's length.
 //!
-//! The RFC leaves some choices to the server. Here, more than [`MAX_RANGES`] ranges are answered with the whole object (§14.2 lets a
-//! server ignore such a header), ranges that overlap or lie closer together than a part's framing costs are merged
-//! (§15.3.7.2), and ranges that merge into one are answered as a single part.
+//! The RFC leaves some choices to the server. A request with more than [`MAX_RANGES`] ranges gets the whole object (§14.2). Ranges are
+//! merged if they overlap, or if the gap between them is smaller than a multipart header (§15.3.7.2). If only one range remains, the
+//! response is not multipart.
 use std::ops::Range;
 
 /// Maximum number of ranges in one request. With more ranges, the whole object is sent.
@@ -137,7 +137,7 @@ fn merge(ranges: &mut Vec<Range<u64>>, mut new: Range<u64>) {
             new = new.start.min(old.start)..new.end.max(old.end);
             ranges.remove(at);
             place = Some(place.map_or(at, |place: usize| place.min(at)));
-            // The grown range may now reach one that was passed over.
+            // Restart the scan, because the merged range may now be close enough to a range that was skipped.
             at = 0;
         } else {
             at += 1;

@@ -14,9 +14,9 @@ use crate::{
 /// The action to take for a response of the origin.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome<'a, V = Stored> {
-    /// The origin confirmed this stored response. Refresh its headers with [`Stored::updated`], and send it. If the origin picked it from
-    /// the tags that [`offer_variants`](crate::offer_variants) sent, store the refreshed headers as an additional variant with the same
-    /// body.
+    /// The origin confirmed this stored response. Refresh its headers with [`Stored::updated`], and send it. The response may be another
+    /// request's variant, whose `ETag` was sent by [`offer_variants`](crate::offer_variants). In that case, store the refreshed headers as
+    /// a new variant with the same body.
     Unchanged(&'a V),
     /// The response carries missing bytes of this partially stored response. Store the bytes, and replace the head with
     /// [`Stored::updated`].
@@ -28,12 +28,12 @@ pub enum Outcome<'a, V = Stored> {
     Replaced,
     /// Send the response, and [invalidate](Stored::invalidated) the stored one, which has changed at the origin.
     Outdated(&'a V),
-    /// Forward the origin's response to the client, and leave the stored responses unchanged. One such case is an unstorable 206 that has
-    /// exactly the range that the client requested with `If-Range`.
+    /// Forward the origin's response to the client, and leave the stored responses unchanged. For example, a 206 may be unstorable but
+    /// still answer the client's `If-Range` request exactly.
     Unrelated,
-    /// Retry the client's request without the preconditions and range that the cache added. This happens if the origin confirmed a response
-    /// that is not stored, if updates made the stored head too long, or if a partial response neither satisfies the client nor may be
-    /// stored.
+    /// The origin's response is unusable, so retry the request without the preconditions and range that the cache added. This happens if a
+    /// 304 matches no stored response, if merging the new headers would exceed the size limit, or if a 206 can neither be stored nor answer
+    /// the client.
     Repeat,
 }
 
@@ -108,7 +108,7 @@ impl Policy {
         let directives = ResponseDirectives::of(response.headers, &self.targeted);
         let may_be_stored = refusal_for_request(request, response.status, &directives).is_none()
             && stored.has_room_for(response.headers);
-        // Some servers answer `HEAD` with the head of a 206, which brings no bytes.
+        // Some servers answer `HEAD` with a 206. It has no body, so there is nothing to add to the stored response.
         if request.method() == Method::HEAD {
             Outcome::Unrelated
         } else if may_be_stored {
@@ -116,8 +116,9 @@ impl Policy {
         } else if request.has.if_range
             && stored.answer(request, range.complete_len(), now) == Answer::Part(range.bytes())
         {
-            // It answers the client's own range, and asking again would bring the same bytes. Without `If-Range` of its own, the
-            // client may lack fields that the origin left out (RFC 9110 §15.3.7).
+            // Forward the 206, because it is exactly the range that the client requested and a retry would return the same bytes. The
+            // client must have sent `If-Range` itself, because the origin may omit headers that it assumes such a client has (RFC 9110
+            // §15.3.7).
             Outcome::Unrelated
         } else {
             Outcome::Repeat
@@ -137,7 +138,7 @@ impl Policy {
         } else if stored.status().is_server_error() && request.method() != Method::HEAD {
             Outcome::Replaced
         } else {
-            // An error never takes the place of a response that can be validated later.
+            // Do not replace the stored response with the error, because a later revalidation may succeed.
             Outcome::Unrelated
         }
     }
@@ -155,7 +156,8 @@ impl Policy {
             if is_validated {
                 return is_confirmed(stored, response, asked.len() == 1);
             }
-            // Chosen among the tags of other variants. Nothing but a strong tag tells variants apart.
+            // No stored variant matches this request, so the origin chose among the `ETag`s of other variants. Require a strong `ETag`,
+            // because only that identifies a variant.
             let old = strong_tag(stored.headers());
             let new = strong_tag(response.headers);
             old.is_some() && old == new && can_be_offered(stored, request.sent())
@@ -182,17 +184,19 @@ fn is_confirmed(stored: &Stored, response: &ResponseHead<'_>, is_only_one: bool)
     let modified = response.headers.get(LAST_MODIFIED);
     let is_same_date = stored.headers().get(LAST_MODIFIED) == modified;
     match (response.headers.get(ETAG), stored.etag()) {
-        // Weakly, because nginx marks the tag of a compressed response as weak, but not the same tag in a 304.
+        // Use weak comparison, because nginx marks the `ETag` as weak on a compressed response but not on the corresponding 304.
         (Some(tag), Some(stored)) => etags_match_weakly(stored, tag),
-        // Some servers send the tag only with a 304. A date can be a strong validator as well.
+        // Some servers send an `ETag` only in a 304, so the stored response has none. Fall back to `Last-Modified` if it is a strong
+        // validator.
         (Some(_), None) => modified.is_some() && is_same_date && stored.strong_date().is_some(),
         (None, _) if modified.is_some() => is_same_date,
-        // Only one response was asked about, so there is no doubt.
+        // A 304 without validators is unambiguous only if a single response was being revalidated.
         (None, _) => is_only_one,
     }
 }
 
-/// Whether a 304 answers a condition of the client, not one that [`offer_variants`](crate::offer_variants) added.
+/// Whether a 304 answers the client's own precondition, rather than an `ETag` that the cache added with
+/// [`offer_variants`](crate::offer_variants). `asked` lists the stored responses whose validators were sent to the origin.
 fn answers_client_condition<V: AsRef<Stored>>(
     request: &RequestHead<'_>,
     asked: &[V],
@@ -236,7 +240,8 @@ fn is_confirmed_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
         && !is_refuted_by_head(stored, response)
 }
 
-/// Whether the answer to a `HEAD` request shows that the stored response has changed, or cannot be applied to it.
+/// Whether the `HEAD` response shows that `stored` has changed. Also true if the response cannot update `stored`, because either status is
+/// not 200 or the merged headers would be too large.
 fn is_refuted_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
     let differs = |name: &HeaderName| {
         let new = response.headers.get(name);

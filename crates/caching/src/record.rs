@@ -1,7 +1,7 @@
-//! The head of a stored response as bytes.
+//! Serialises a stored response's status, headers and caching metadata.
 //!
-//! The first [`FIXED_BYTES`] hold the values derived from the fields, so that no directive or date is parsed again. The fields
-//! follow, those of the response first. All numbers are little-endian.
+//! The first [`FIXED_BYTES`] hold values derived from the headers, so that no directive or date has to be parsed again. The response
+//! headers follow, and then the request headers that `Vary` lists. All numbers are little-endian.
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
@@ -100,7 +100,7 @@ impl Stored {
             immutable: has(IMMUTABLE),
         };
         let fields = bytes.get_u32_le();
-        // A damaged count reserves no more than the bytes can hold.
+        // Each header takes at least 8 bytes. Cap the capacity accordingly, so that a corrupt count cannot cause a huge allocation.
         let room = usize::try_from(fields).ok()?.min(bytes.len() / 8);
         let mut headers = HeaderMap::try_with_capacity(room).ok()?;
         for _ in 0..fields {
@@ -112,7 +112,8 @@ impl Stored {
             selecting.push(read_field(&mut bytes)?);
         }
         let selecting: SelectingFields = (!has(VARIES_BY_ALL)).then(|| selecting.into());
-        // Without its last fields, a head that was cut off would fit other requests.
+        // Check that there is a request header entry for every name in `Vary`. These entries come last, so a truncated record could lose
+        // some and then match the wrong requests.
         if !matches_vary_names(&selecting, &headers) {
             return None;
         }

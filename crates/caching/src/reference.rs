@@ -84,7 +84,7 @@ fn remove_dot_segments(path_and_query: &str) -> String {
         if segment != "." && segment != ".." {
             segments.push(segment);
         } else if parts.peek().is_none() {
-            // The path of a folder ends with a slash.
+            // A final `.` or `..` names a directory, so end the result with a slash.
             segments.push("");
         }
     }

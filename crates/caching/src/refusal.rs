@@ -48,8 +48,9 @@ pub enum NotStored {
     /// The response must be validated before its first use, and has no validator.
     #[error("the response must be validated before each use, and has no validator")]
     Useless,
-    /// The request has [credentials](RequestHead::has_credentials), so the response may be specific to one user. Such a response is stored
-    /// only with an explicit or configured lifetime. If it always needs revalidation, it must have `public` or `s-maxage`.
+    /// The request has [credentials](RequestHead::has_credentials), so the response may be specific to one user, and nothing marks it as
+    /// shareable. It would need an explicit or configured lifetime. A response that is never fresh would need `public` or `s-maxage`
+    /// instead.
     #[error("the request has credentials; a lifetime in the response would allow storing")]
     Credentials,
     /// The body is a live stream of events, which must not be replayed to a later client.
@@ -92,7 +93,7 @@ pub(crate) fn refusal_by_directives(
     }
 }
 
-/// The status codes of RFC 9110 §15, whose rules for caches this crate implements.
+/// Whether this crate implements the caching rules for `status`, as `must-understand` requires. True for the status codes of RFC 9110 §15.
 fn is_understood(status: StatusCode) -> bool {
     matches!(status.as_u16(), 200..=206 | 300..=305 | 307 | 308 | 400..=417 | 421 | 422 | 426 | 500..=505)
 }

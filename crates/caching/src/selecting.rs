@@ -80,7 +80,7 @@ pub(crate) fn is_equal(
 
 /// Whether the request's `X-Forwarded-Proto` is `https`. Returns `None` if the header is absent.
 pub(crate) fn is_https(request: &HeaderMap) -> Option<bool> {
-    // Comparing a few names is cheaper than hashing this one.
+    // Scan the headers instead of calling `get`, because comparing a few names is cheaper than hashing `x-forwarded-proto`.
     let (_, scheme) = request.iter().find(|(name, _)| name.as_str() == "x-forwarded-proto")?;
     Some(scheme == "https")
 }

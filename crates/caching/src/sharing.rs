@@ -8,8 +8,8 @@ use crate::{Policy, RequestHead, Stored, Timestamp};
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Occasion<'a> {
-    /// The request did not wait for the fetch, because the response headers had already arrived. The caller has checked the response's age
-    /// with [`Policy::look_up`] or [`Policy::may_serve_on_error`].
+    /// The request came after the response headers had arrived, as with an ordinary cache hit. The caller has already checked the
+    /// response's age with [`Policy::look_up`] or [`Policy::may_serve_on_error`].
     Later,
     /// The request waited for a concurrent request, given here, to fetch or revalidate the response.
     Waited(RequestHead<'a>),
@@ -19,7 +19,8 @@ impl Policy {
     /// Whether `stored`, which was fetched for another request, may be sent in response to `request`. Call this on every code path that
     /// reuses a response.
     ///
-    /// The response must fit the request by `Vary` and by the scheme that the origin was told. Beyond that:
+    /// `request` must match the original request in the headers that `Vary` lists, and in its scheme (`X-Forwarded-Proto`). These rules
+    /// also apply:
     ///
     /// | the response | may answer |
     /// |---|---|

@@ -69,7 +69,8 @@ impl Stored {
         let date = date_of(&headers, &DATE, times.received).unwrap_or(times.received);
         let freshness = Freshness::derive(policy, status, &headers, directives, times, date);
         let modified = date_of(&headers, &LAST_MODIFIED, date);
-        // An update brings a later `Date`, but the body remains as old as it is.
+        // Judge the strength of `Last-Modified` by the time when the body was fetched. Revalidation advances `Date` without fetching a new
+        // body, so cap it at the time of arrival.
         let made = date.min(times.received);
         let has_strong_date = modified.is_some_and(|modified| made.since(modified).as_secs() >= 1);
         Self {
@@ -145,7 +146,8 @@ impl Stored {
     pub fn stale_since(&self, time: Timestamp) -> Self {
         let mut freshness = Freshness { stale_while_revalidate: 0, ..self.freshness };
         if freshness.is_fresh(time) {
-            // An initial age of the whole lifetime would mean that the response was never fresh.
+            // Backdate the request by one second to reach the full lifetime. Setting `initial_age` to the full lifetime instead would mark
+            // the response as never fresh.
             freshness.initial_age = freshness.lifetime - 1;
             freshness.requested = Timestamp::from_unix_ms(time.unix_ms().saturating_sub(1000));
         }

@@ -126,8 +126,8 @@ fn answers_get(request: &RequestHead<'_>, response: &ResponseHead<'_>) -> bool {
         && location.is_some_and(|location| location == *request.target())
 }
 
-/// Whether the media type marks the body as a live stream. Some such types are also used for files,
-/// which are recognised by having a length or a lifetime.
+/// Whether the body is a live stream, judging by its media type. A body with `Content-Length` never counts. The streaming JSON types are
+/// also used for static files, so they count only if the response has no explicit lifetime (`has_lifetime`).
 fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
     let Some(value) = headers.get(CONTENT_TYPE) else { return false };
     let name = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
@@ -145,7 +145,7 @@ fn rewrite_partial_headers(
     request: &RequestHead<'_>,
     headers: &mut HeaderMap,
 ) -> Option<ContentRange> {
-    // The answer to `If-Range` may lack fields that the client has already (RFC 9110 §15.3.7).
+    // Reject a 206 that answers `If-Range`, because the origin may omit headers that it assumes the client has (RFC 9110 §15.3.7).
     let range =
         ContentRange::from_headers(headers).filter(|_| !request.sent().contains_key(IF_RANGE))?;
     headers.remove(CONTENT_RANGE);

@@ -18,7 +18,8 @@ pub fn members(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Splits at each separator that does not stand inside a quoted string.
 pub fn split(value: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(value);
-    // After one unclosed quote no later one is closed either. Looking only once keeps this linear.
+    // Stop searching for closing quotes after the first unclosed one, because no later quote can be closed either. This keeps the running
+    // time linear.
     let mut quotes = true;
     std::iter::from_fn(move || {
         let text = rest?;
@@ -229,7 +230,7 @@ impl<'a> Input<'a> {
             if self.take(b'"') {
                 return Some(Value::String(&inside[..inside.len() - self.0.len() - 1]));
             }
-            // Only these two may be escaped.
+            // The only valid escapes are `\"` and `\\`.
             self.0 = self.0.strip_prefix(b"\\\"").or_else(|| self.0.strip_prefix(b"\\\\"))?;
         }
     }

@@ -43,7 +43,7 @@ impl Stored {
         let selecting = vary::updated_selecting(policy, self, request.sent(), &headers);
         let updated =
             Self::from_parts(policy, self.status(), headers, selecting, times, &directives);
-        // The same date stays as weak or strong as it was when the body came.
+        // If `Last-Modified` is unchanged, keep its original strength as a validator. A later `Date` must not make a weak validator strong.
         let is_same_date = updated.modified == self.modified;
         let has_strong_date =
             if is_same_date { self.has_strong_date } else { updated.has_strong_date };
@@ -56,7 +56,7 @@ impl Stored {
 fn merge_headers(stored: &HeaderMap, newer: &HeaderMap) -> HeaderMap {
     let mut newer = newer.clone();
     crate::remove_hop_by_hop(&mut newer);
-    // The same tag stays as weak or strong as it was when the body came.
+    // Keep the stored `ETag` if the new one differs only in `W/`, so that an update does not change whether the tag is weak or strong.
     if let (Some(old), Some(new)) = (stored.get(ETAG), newer.get(ETAG))
         && etags_match_weakly(old, new)
     {
@@ -66,12 +66,12 @@ fn merge_headers(stored: &HeaderMap, newer: &HeaderMap) -> HeaderMap {
         newer.remove(name);
     }
     let mut merged = stored.clone();
-    // These fields describe a single message, so their old values are dropped.
+    // Remove the headers that `newer` replaces. Always remove `Age` and `Date`, because they apply only to the old message.
     for name in newer.keys().chain(&[AGE, DATE]) {
         merged.remove(name);
     }
     for (name, value) in &newer {
-        // It fails only beyond the limit of [`Stored::has_room_for`].
+        // Ignore the error, because appending cannot fail within the size limit that [`Stored::has_room_for`] checks.
         let _ = merged.try_append(name, value.clone());
     }
     merged

@@ -15,11 +15,11 @@ use crate::selecting::is_equal;
 impl Stored {
     /// Turns a request into a conditional one that validates this response.
     ///
-    /// The client's own conditions and range are removed: apply them to the result with [`answer`](Self::answer). A `HEAD` request
-    /// gets no condition, because its answer tells what a 304 would tell (RFC 9111 §4.3.5).
+    /// This removes the client's own preconditions and range, so apply them afterwards with [`answer`](Self::answer). A `HEAD` request is
+    /// left unconditional, because its response carries the same information as a 304 (RFC 9111 §4.3.5).
     ///
-    /// Start with the fields of the client's request, after [`remove_hop_by_hop`](crate::remove_hop_by_hop). To validate in the
-    /// background, start with [`selecting`](Self::selecting).
+    /// Pass the client's request headers as `headers`, after [`remove_hop_by_hop`](crate::remove_hop_by_hop). For a background
+    /// revalidation, pass the result of [`selecting`](Self::selecting).
     pub fn make_conditional(&self, method: &Method, headers: &mut HeaderMap) {
         for name in
             [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, IF_RANGE, RANGE]
@@ -29,7 +29,7 @@ impl Stored {
         if *method == Method::HEAD {
             return;
         }
-        // Both are sent, byte for byte: old servers do not know tags.
+        // Send both validators exactly as received, because old servers do not support entity tags.
         for (validator, condition) in [(ETAG, IF_NONE_MATCH), (LAST_MODIFIED, IF_MODIFIED_SINCE)] {
             if let Some(value) = self.headers().get(validator) {
                 headers.insert(condition, value.clone());
@@ -99,8 +99,9 @@ pub fn offer_variants<V: AsRef<Stored>>(variants: &[V], headers: &mut HeaderMap)
 
 /// Whether the `ETag` of `stored` may be offered in `If-None-Match` for a request that does not match its `Vary` headers.
 ///
-/// The tag must be strong. If `Vary` lists `Accept-Encoding`, that header must still match. Otherwise a 304 could select the wrong coding,
-/// because some servers use one tag for two codings, and some confirm an uncompressed response for every client.
+/// The tag must be strong. If `Vary` lists `Accept-Encoding`, the request must also match the stored value of that header. A 304 could
+/// otherwise select the wrong coding, because some servers use one tag for several codings, and others confirm an uncompressed response for
+/// every client.
 pub(crate) fn can_be_offered(stored: &Stored, request: &HeaderMap) -> bool {
     let mut fields = stored.selecting.iter().flatten();
     let coding = fields.find(|(name, _)| *name == ACCEPT_ENCODING);

@@ -38,10 +38,9 @@ pub(crate) fn updated_selecting(
 /// Returns `None` if the response can match no other request, as with `Vary: *`. Pass the headers of a [`RequestHead`](crate::RequestHead)
 /// as `request`.
 ///
-/// Two requests have the same key exactly if all selecting fields are equal. So a store with many variants of one URI can find one
-/// by its key, and a new response replaces the older one with its key. A lookup by key does not find the responses that
-/// [`Policy::match_language`] allows in addition. The key may be long and holds control characters: hash it where a short name is
-/// needed.
+/// Two requests have the same key if and only if they match in all headers that `Vary` lists. A cache can therefore use the key to look up
+/// or replace one variant of a URI. Such a lookup misses the additional matches that [`Policy::match_language`] allows. The key may be long
+/// and contains control characters, so hash it if you need a short name.
 ///
 /// ```
 /// use http::{HeaderMap, HeaderValue, header::{ACCEPT_ENCODING, VARY}};
@@ -73,8 +72,8 @@ pub fn variant_key(request: &HeaderMap, response: &HeaderMap) -> Option<Vec<u8>>
 /// Returns a copy of the request headers with `Accept-Language` reduced to the most preferred language. `None` if no single language ranks
 /// highest.
 ///
-/// A store that finds variants by their [`variant_key`] keeps a response with a `Content-Language` under the key for that language
-/// as well. Then it also finds the responses that [`Policy::match_language`] allows.
+/// This supports [`Policy::match_language`] in a cache that looks up variants by [`variant_key`]. Store each response under the key for its
+/// `Content-Language` as well, and look up the key of the headers returned here.
 ///
 /// ```
 /// use http::{HeaderMap, HeaderValue, header::ACCEPT_LANGUAGE};
@@ -127,7 +126,8 @@ impl Policy {
 }
 
 fn variant_fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<Fit> {
-    // Origins answer by the scheme without saying so in `Vary`, such as with a redirect to https.
+    // Do not share responses between HTTP and HTTPS requests. Origins vary by scheme without declaring it in `Vary`, for example by
+    // redirecting to HTTPS.
     if stored
         .is_https
         .is_some_and(|was_https| is_https(request).is_some_and(|other| was_https != other))

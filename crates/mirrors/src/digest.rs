@@ -76,7 +76,7 @@ impl Digest {
         if is_uploaded { Self { algorithm: Algorithm::Sha1, ..self } } else { self }
     }
 
-    /// The digest's digits, in lower case.
+    /// Returns the digest in lowercase hex, without the algorithm's name.
     pub fn hex(&self) -> String {
         HEXLOWER.encode(&self.bytes)
     }
@@ -150,7 +150,7 @@ impl Hasher {
         }
     }
 
-    /// The number of bytes so far.
+    /// The number of bytes hashed so far.
     pub fn hashed_bytes(&self) -> u64 {
         self.hashed_bytes
     }

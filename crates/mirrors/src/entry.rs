@@ -8,10 +8,10 @@ use serde_json::{Map, Value};
 
 /// Maximum size in bytes of a [`ServiceEntry`] when deserializing.
 const MAX_READ_BYTES: usize = 256 << 10;
-/// Maximum size in bytes of a new [`ServiceEntry`]. Older releases limit a package's whole record to [`MAX_READ_BYTES`], so this lower
-/// limit leaves space for the record's other fields.
+/// Maximum size in bytes of a newly created [`ServiceEntry`]. The entry is stored inside a package's record, and older releases limit that
+/// whole record to [`MAX_READ_BYTES`]. This limit is lower to leave space for the record's other fields.
 pub(crate) const MAX_ENTRY_BYTES: usize = 240 << 10;
-/// Maximum size in bytes of the package-level metadata, which is copied into every version's record.
+/// Maximum size in bytes of the package-wide fields taken from a package's index page. They are copied into the record of every version.
 pub(crate) const MAX_PAGE_FIELDS_BYTES: usize = 2 << 10;
 /// Maximum size in bytes of the upstream JSON metadata recorded for one file or folder.
 pub(crate) const MAX_FILE_ENTRY_BYTES: usize = 16 << 10;
@@ -46,7 +46,8 @@ impl ServiceEntry {
     /// `max_bytes`.
     pub(crate) fn for_record(mut fields: JsonFields, max_bytes: usize) -> Self {
         fields.retain(|name, _| !USER_SPECIFIC_FIELDS.contains(&name.as_str()));
-        // The URL of a dependency is the publisher's, and an installation needs all of it.
+        // Skip fields such as `dependencies` and `devDependencies`. Any credentials in their URLs belong to the publisher, not the user,
+        // and installing the package needs the complete URL.
         for (_, value) in fields.iter_mut().filter(|(name, _)| !name.ends_with("ependencies")) {
             remove_secrets(value);
         }

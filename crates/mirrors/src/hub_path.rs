@@ -1,4 +1,4 @@
-//! The paths of the Hugging Face hub, for its preset, Xet and Git LFS.
+//! Parses Hugging Face URL paths. Shared by the mirror's preset and its Xet and Git LFS support.
 
 /// The response header that reports which commit a file belongs to.
 pub(crate) const COMMIT_HEADER: &str = "x-repo-commit";

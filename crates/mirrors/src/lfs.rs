@@ -84,7 +84,8 @@ impl LfsObject {
         let (repository, rest) = path.split_once(OBJECTS_PATH)?;
         let (oid, size) = rest.split_once('/')?;
         let object = Self { oid: oid.to_owned(), size: size.parse().ok()? };
-        // One spelling, which lies below the rights and the purges of the repository.
+        // Accept only the canonical spelling, with no `.git` suffix and no leading zeros in the size. The path then starts with
+        // `REPOSITORY/`, so the repository's access rules and purges apply to it.
         let is_plain = repository.strip_suffix(".git").is_none() && object.size.to_string() == size;
         (is_plain && is_repository(repository) && is_hex(oid, 64)).then_some((repository, object))
     }
@@ -116,11 +117,12 @@ impl LfsBatch {
             .to_string()
     }
 
-    /// Builds the batch response for the client. Each object that upstream has not rejected gets a download link under `url`, the
-    /// repository's URL on the node, with `authorization` as its header. `links` is the upstream response, or `None` during an outage.
+    /// Builds the batch response for the client from `links`, the upstream response (`None` during an outage). Each object that upstream
+    /// has not rejected gets a download link under `url`, the repository's URL on the node. The client is told to send `authorization` with
+    /// those downloads.
     ///
-    /// The node cannot send extra headers when it follows a link. An upstream link that needs headers is therefore passed to the client
-    /// unchanged if `may_see_links` is true.
+    /// The exception is an upstream link that needs extra headers, which the node cannot send. If `may_see_links` permits showing upstream
+    /// links to this client, the client gets that link unchanged.
     pub fn answer(
         &self,
         links: Option<&LfsLinks>,
@@ -134,13 +136,15 @@ impl LfsBatch {
             .collect();
         let header = authorization.map_or(json!({}), |value| json!({ "Authorization": value }));
         let objects = self.objects.iter().map(|LfsObject { oid, size }| {
-            // Once, so that a batch which repeats an object cannot multiply the service's text.
+            // Remove each upstream result as it is used. A batch that repeats an object could otherwise inflate the response with many
+            // copies of the same upstream text.
             let granted = granted.remove(oid);
             if let Some(error) = granted.and_then(|object| object.error.as_ref()) {
                 return json!({ "oid": oid, "size": size, "error": error }).to_string();
             }
             let path = format!("{OBJECTS_PATH}{oid}/{size}");
-            // The link of another node needs only the login, which this one sends too.
+            // A link that ends in `path` comes from another Straightway node, and is never passed to the client. It needs only the
+            // `Authorization` header, which this node sends when it follows the link.
             let is_of_service = |action: &&Action| !action.href.ends_with(&path);
             let download = match granted.and_then(|object| object.download()).filter(is_of_service)
             {
@@ -153,7 +157,7 @@ impl LfsBatch {
         format!(r#"{{"transfer":"basic","objects":[{}]}}"#, objects.collect::<Vec<_>>().join(","))
     }
 
-    /// Each of the batch's objects, with its link if the service has given one.
+    /// Pairs each object in the batch with its download URL from the upstream response `links`, if there is one.
     pub fn with_links<'a>(
         &'a self,
         links: Option<&'a LfsLinks>,
@@ -179,7 +183,7 @@ impl LfsLinks {
         serde_json::from_slice(body).ok()
     }
 
-    /// The link to an object.
+    /// Returns the download URL of the object `oid`.
     ///
     /// # Errors
     /// If upstream provided no link, returns the HTTP status that corresponds to its reason.

@@ -7,8 +7,8 @@
 //!                                                                 |
 //!                                                                 +--> Preset::lookups --> what the index says about a file
 //! ```
-//! A new preset is one file in `presets/` and an entry in [`PRESETS`]. Most need only [`Preset::about`], [`Preset::client_setting`] and
-//! [`Preset::classify`].
+//! A preset holds the rules for mirroring one kind of service. To add one, create a file in `presets/` and an entry in [`PRESETS`]. Most
+//! presets need only [`Preset::about`], [`Preset::client_setting`] and [`Preset::classify`].
 #![forbid(unsafe_code)]
 
 pub mod bundle;

@@ -24,7 +24,7 @@ pub struct Lookup {
 /// A file's download link and digest, as found in a package index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// The link to the file, as the document has it.
+    /// The file's download link, exactly as written in the index.
     pub link: Option<String>,
     /// The file's digest.
     pub digest: Option<Digest>,

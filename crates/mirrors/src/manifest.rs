@@ -21,7 +21,7 @@ pub struct ImageManifest {
 /// A manifest, a configuration or a layer that a manifest refers to.
 #[derive(Debug, Deserialize)]
 pub struct ImagePart {
-    /// The digest as the manifest spells it, unchecked.
+    /// The digest exactly as written in the manifest. It has not been validated.
     pub digest: String,
     /// The part's length in bytes.
     pub size: Option<u64>,

@@ -24,7 +24,7 @@ const MAX_NAME_BYTES: usize = 1024;
 pub struct ArtifactName {
     /// The kind of mirror.
     pub kind: &'static dyn Preset,
-    /// The name of the model, image or package. It keeps the user's capitalization if the service is case-insensitive.
+    /// The name of the model, image or package. For a case-insensitive service, it is left in the case that the user typed.
     pub repository: String,
     /// The commit, branch, tag, manifest digest or package version, if the name specifies one.
     pub version: Option<String>,
@@ -66,7 +66,8 @@ impl ArtifactName {
         if version.is_some() {
             return text.parse();
         }
-        // A letter completes a name that ends with a slash or a dash.
+        // Normalize the prefix as if it were a full name. A prefix may end in a slash or a dash, which a full name cannot, so append `x`
+        // first and strip it afterwards.
         let completed = kind.repository_named(&format!("{repository}x"));
         let completed = completed.as_deref().and_then(|name| name.strip_suffix('x'));
         let repository = completed.unwrap_or(repository).to_owned();
@@ -123,7 +124,8 @@ fn split(text: &str) -> Option<(&'static dyn Preset, String)> {
     if !kind.eq_ignore_ascii_case("ollama") {
         return Some((named(kind)?, rest.to_owned()));
     }
-    // Ollama's models are images, and its names leave out the usual registry and owner.
+    // Ollama models are OCI images, so convert `ollama:NAME` to an image name. Add the default registry and the default owner, `library`,
+    // which Ollama's names omit.
     let image = match rest.matches('/').count() {
         0 if !rest.is_empty() => format!("{OLLAMA}/library/{rest}"),
         0 | 1 => format!("{OLLAMA}/{rest}"),

@@ -46,7 +46,8 @@ pub enum Service {
 }
 
 impl About {
-    /// Creates the properties of a package registry preset, with defaults for the remaining fields.
+    /// Creates the properties of a package registry that has no default upstream URL. `path` is the mirror's default route, and `found_by`
+    /// tells the operator where to find the upstream URL.
     pub(crate) const fn registry(
         name: &'static str,
         path: &'static str,
@@ -102,7 +103,7 @@ pub struct Client<'a> {
 
 impl ArtifactShape {
     /// Returns the artifact structure for a preset, or `None` if the node does not record versions for that preset.
-    // Generic and inlined, so that it is a constant in the methods of a preset, which hits call.
+    // Generic and inlined so that the result is a compile-time constant in each preset's methods, which run on cache hits.
     #[inline]
     pub fn of(preset: &(impl Preset + ?Sized)) -> Option<Self> {
         RecordKind::of(preset.about().name).map(RecordKind::shape)
@@ -136,8 +137,9 @@ pub trait Preset: fmt::Debug + Sync {
         true
     }
 
-    /// Returns the paths that a client may fall back to after a 404 for this path, such as other formats of an index. The result may
-    /// include the path itself. Paths of other projects are included only if the node is offline.
+    /// Returns the paths that a client may try next after a 404 for this path, such as other formats of the same index. The result may
+    /// include the path itself. If the node is offline, it may also include paths of other projects, such as the parent modules of a Go
+    /// package.
     fn alternatives(&self, _path: &str, _is_offline: bool) -> Vec<String> {
         Vec::new()
     }
@@ -173,8 +175,8 @@ pub trait Preset: fmt::Debug + Sync {
         Vec::new()
     }
 
-    /// Whether a path without a [subject](Self::subject) is a general endpoint that serves no repository files, such as login, search or an
-    /// index.
+    /// Whether the path is a service-wide endpoint, such as login, search or an index, that serves no repository files. Applies to paths
+    /// for which [subject](Self::subject) finds no model, image or package.
     fn is_of_service(&self, _path: &str) -> bool {
         false
     }
@@ -198,7 +200,7 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Splits the part of an artifact name after `KIND:` into the repository and an optional version.
     fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
-        // The name of a scope begins with the same sign.
+        // A leading `@` starts a scope, as in `@scope/name`, and does not introduce a version.
         let split = typed.rsplit_once('@').filter(|(repository, _)| !repository.is_empty());
         split.map_or((typed, None), |(repository, version)| (repository, Some(version)))
     }
@@ -281,8 +283,8 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
-    /// Whether a 404 for the path `typed` also applies to equivalent spellings of that path. By default, false if the file name contains
-    /// `+`, because object stores read `+` as a space and may still find the file under `%2B`.
+    /// Whether a 404 for the path as the client spelled it (`typed`) also applies to all equivalent spellings. By default, this is false if
+    /// the file name contains `+`. Object stores read `+` as a space, so they may still find the file under `%2B`.
     fn is_unambiguous(&self, typed: &str) -> bool {
         !file_name(typed).contains('+')
     }
@@ -322,8 +324,8 @@ pub trait Preset: fmt::Debug + Sync {
         ArtifactShape::of(self) == Some(ArtifactShape::Package)
     }
 
-    /// Maps a metadata path to the path of the files that it describes, if the service separates the two. The metadata is as private as the
-    /// files.
+    /// Maps the path of a repository's metadata to the path of its files, so that the files' access rules also protect the metadata.
+    /// Returns `None` if no such mapping is needed.
     fn described_path(&self, _path: &str) -> Option<String> {
         None
     }
@@ -333,8 +335,9 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Creates a search for the entry of the file at `path` in the document at `index`. `wanted` is the file's full path on the node.
-    /// Returns `None` if the index cannot be searched, in which case any index update may mean that the file has changed.
+    /// Creates a search that looks up the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it
+    /// appears in rewritten links. Returns `None` if the index cannot be searched, in which case any index update may mean that the file
+    /// has changed.
     fn search_in(&self, _index: &str, _path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
         None
     }
@@ -439,7 +442,7 @@ pub(crate) fn no_store_response(content_type: &'static str, body: String) -> Res
 /// Parses a path segment as a host name. Except for `localhost`, a host must contain a dot or a port, which distinguishes it from a folder
 /// such as npm's `/-/npm/`.
 pub(crate) fn parse_host(segment: &str) -> Option<String> {
-    // pip sends the colon as `%3A`.
+    // Percent-decode the segment, because pip sends the colon in `HOST:PORT` as `%3A`.
     let host = percent_decode_str(segment).decode_utf8().ok()?.to_ascii_lowercase();
     (host.contains(['.', ':']) || host == "localhost").then_some(host)
 }

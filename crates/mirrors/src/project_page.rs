@@ -11,7 +11,7 @@ use crate::preset::{file_name, percent_decode};
 pub struct ProjectFile {
     /// The decoded name of the file.
     pub name: String,
-    /// The link, as the page has it.
+    /// The file's URL, exactly as written in the page.
     pub link: String,
     /// The file's size in bytes. Only JSON pages provide it.
     pub len: Option<u64>,
@@ -70,7 +70,7 @@ impl ProjectFile {
 
     fn from_tag(tag: &[u8]) -> Option<Self> {
         let has = |name| attribute(tag, name).is_some_and(|value| value != "false");
-        // This attribute needs no value.
+        // Search for `data-yanked` as a word, because the attribute may have no value and `attribute` would then miss it.
         let mut words = tag.split(|byte| byte.is_ascii_whitespace() || b"=>".contains(byte));
         Some(Self {
             is_yanked: words.any(|word| word.eq_ignore_ascii_case(b"data-yanked")),

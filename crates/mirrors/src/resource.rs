@@ -36,8 +36,8 @@ pub struct Resource {
     pub digest: Option<Digest>,
     /// True if the upstream URL can only be found through [lookups](crate::Preset::lookups) in an index.
     pub is_located_by_index: bool,
-    /// True if the path pattern is so general that it could match unrelated pages on the server. The route's credentials must not expose
-    /// such pages to all clients.
+    /// True if the path only matched a catch-all pattern, such as any HTML file, and so may be an unrelated page on the origin. The node
+    /// must not use the operator's credentials to expose such a page to all clients.
     pub is_guessed: bool,
     /// The scope of the token to request if the upstream service requires authentication.
     pub scope: Option<String>,

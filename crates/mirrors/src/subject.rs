@@ -7,7 +7,7 @@ pub struct Subject {
     /// The percent-decoded name of the model, image or package, without a `KIND:` prefix. It is lowercase if the service is
     /// case-insensitive.
     pub repository: String,
-    /// A commit, a branch, a tag, the digest of a manifest, or the version of a package. It is decoded.
+    /// The percent-decoded commit, branch, tag, manifest digest or package version, if the request names one.
     pub version: Option<String>,
     /// The decoded path of a file in its repository, or the digest of a layer. `None` for a document that describes files.
     pub file: Option<String>,

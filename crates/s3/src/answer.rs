@@ -1,4 +1,4 @@
-//! The answers that are not a file: lists of buckets and keys, and the settings of a bucket.
+//! Builds the S3 responses for bucket lists, object lists and bucket settings.
 use http::{HeaderValue, Response};
 use percent_encoding::utf8_percent_encode;
 use reqsign_core::time::Timestamp;
@@ -16,7 +16,7 @@ const EPOCH: &str = "1970-01-01T00:00:00.000Z";
 /// An S3 request about a bucket's existence or settings, which clients send before reading. The response is the same for every bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BucketProbe {
-    /// HeadBucket.
+    /// The S3 `HeadBucket` operation, which checks that the bucket exists.
     Exists,
     /// GetBucketLocation.
     Location,
@@ -31,7 +31,7 @@ impl BucketProbe {
     pub fn answer(self) -> Response<String> {
         let mut response = match self {
             Self::Exists => Response::default(),
-            // An empty constraint means us-east-1.
+            // In S3, an empty `LocationConstraint` means the region us-east-1.
             Self::Location => XmlDocument::new("LocationConstraint", NAMESPACE).into_response(),
             Self::Versioning => {
                 XmlDocument::new("VersioningConfiguration", NAMESPACE).into_response()
@@ -84,7 +84,7 @@ pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response
         xml.field("EncodingType", "url");
     }
     xml.field("IsTruncated", &page.is_truncated.to_string());
-    // Two passes, because some parsers need the elements of one name to be adjacent.
+    // Write all files first and then all common prefixes, because some XML parsers require elements with the same name to be adjacent.
     for (key, entry) in &page.entries {
         let ListEntry::File(info) = entry else { continue };
         xml.group("Contents", |xml| {

@@ -51,9 +51,9 @@ pub enum ErrorCode {
     PreconditionFailed,
     /// The range lies outside the file. See [`S3Error::invalid_range`].
     InvalidRange,
-    /// The file has no such part.
+    /// The requested `partNumber` does not exist. Every file has only part 1.
     InvalidPartNumber,
-    /// The node lacks this operation of S3.
+    /// The node does not support this S3 operation.
     NotImplemented,
     /// The origin or the cluster is failing, or the node is shutting down. Clients retry.
     ServiceUnavailable,

@@ -1,7 +1,7 @@
 //! Keys of the form `[datasets/]ORG/MODEL[@REVISION]/FILE`, and their prefixes.
 //!
-//! A revision ends at the next slash, except that `refs/KIND/NAME`, such as `refs/pr/1`, has three segments. Any other slash in a
-//! revision is written as `%2F` in the key. So no model's folder begins with that of another one.
+//! A revision ends at the next slash, except that `refs/KIND/NAME`, such as `refs/pr/1`, has three segments. Any other slash in a revision
+//! is written as `%2F` in the key. As a result, one model's folder is never a prefix of another's.
 use percent_encoding::utf8_percent_encode;
 
 use crate::query::{PATH_ENCODE_SET, SEGMENT_ENCODE_SET, decode};
@@ -29,8 +29,8 @@ pub struct ObjectKey {
 pub enum PrefixScope {
     /// The prefix lies inside this model's folder, whether the model is stored or not.
     Inside(ModelFolder),
-    /// The prefix does not contain a whole model folder, such as `org/mo`, so it is matched against the stored models. Holds the folder
-    /// that results from appending `/`, if that is a valid folder name.
+    /// The prefix ends before a model's folder is complete, as `org/mo` does, so it is matched against the stored models. Contains the
+    /// folder formed by appending `/` to the prefix, if that is valid.
     Above(Option<ModelFolder>),
 }
 
@@ -52,7 +52,7 @@ impl ModelFolder {
         &self.text
     }
 
-    /// `[datasets/]ORG/MODEL`, which needs no escapes in a URL.
+    /// Returns the repository name, `[datasets/]ORG/MODEL`. It needs no percent-encoding in a URL.
     pub fn repository(&self) -> &str {
         &self.repository
     }
@@ -80,7 +80,8 @@ impl ModelFolder {
             REPOSITORY_KINDS.iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
         let (owner, rest) = below_kind.split_once('/')?;
         let (name, rest) = rest.split_at(rest.find(['@', '/'])?);
-        // These would lead to other endpoints of the hub than a file.
+        // Reject the owner `api` and names that end in `.git`, because those paths would reach the hub's API or Git endpoints instead of a
+        // file.
         let is_reserved = owner.eq_ignore_ascii_case("api") || name.strip_suffix(".git").is_some();
         if is_reserved || !is_valid_name(owner) || !is_valid_name(name) {
             return None;

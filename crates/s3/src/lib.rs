@@ -1,7 +1,8 @@
 //! The server's side of the read-only S3 protocol, without I/O or a clock. Internal to straightway.
 //!
-//! [`Signature`] says who has sent a request, and [`Operation`] what it asks for. An [`ObjectKey`] names a file of a model. For a
-//! listing, [`PrefixScope`] says which models count, and a [`Pager`] makes one page of their files. Each refusal is an [`S3Error`].
+//! [`Signature`] authenticates a request, and [`Operation`] says what it asks for. An [`ObjectKey`] names a file of a model. For a listing,
+//! [`PrefixScope`] determines which models can match, and a [`Pager`] builds one page of their files. All failures are reported as an
+//! [`S3Error`].
 #![forbid(unsafe_code)]
 mod answer;
 mod error;

@@ -34,7 +34,8 @@ impl ListRequest {
         utf8_percent_encode(&self.prefix, PATH_ENCODE_SET).collect()
     }
 
-    /// Returns the model folder in which the previous page ended. `start-after` is ignored, because it does not come from a previous page.
+    /// Returns the model folder in which the previous page ended, according to the continuation token (v2) or `marker` (v1). The v2
+    /// parameter `start-after` is ignored, because it does not come from a previous page.
     pub fn continued_folder(&self) -> Option<ModelFolder> {
         let last = if self.is_v2 { self.continued_after.as_ref()? } else { &self.start_after };
         match PrefixScope::of(last) {
@@ -77,7 +78,8 @@ impl ListRequest {
     }
 }
 
-/// The continuation token for the page after `entry`. It holds only a position, so it is valid at every member and grants nothing.
+/// Returns the continuation token for the page that starts after the key `entry`. The token only encodes that key, so any cluster member
+/// can accept it, and it grants no access.
 pub(crate) fn token_after(entry: &str) -> String {
     BASE64URL_NOPAD.encode(entry.as_bytes())
 }

@@ -50,10 +50,11 @@ pub enum Operation {
 /// A request for a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectRequest {
-    /// The parsed key, or `None` if it cannot name a file. An invalid key is not a parse error, because clients try folders as keys and
-    /// expect `NoSuchKey` if the bucket exists.
+    /// The parsed key, or `None` if it cannot name a file. This is not a parse error, because clients request folder names as keys and
+    /// expect `NoSuchKey` from an existing bucket.
     pub key: Option<ObjectKey>,
-    /// Whether the request asks for part 1, which is the whole file. It is answered like `Range: bytes=0-`, but with 200 for an empty file.
+    /// Whether the request has `partNumber=1`. Every file has a single part, so the request is answered like `Range: bytes=0-`, except that
+    /// an empty file gets a 200.
     pub is_for_part: bool,
     /// The headers to override in a successful response, from the `response-*` query parameters.
     pub overrides: HeaderMap,

@@ -38,7 +38,8 @@ pub struct FileInfo {
     pub size_bytes: u64,
     /// The `ETag`, with its quotes.
     pub etag: String,
-    /// `Last-Modified`, in seconds since the Unix epoch. s5cmd skips a file whose date is after the start of its listing.
+    /// `Last-Modified`, in seconds since the Unix epoch. It should be in the past, because the s5cmd client skips files modified after it
+    /// began listing.
     pub modified_seconds: i64,
 }
 
@@ -66,12 +67,13 @@ impl<'a> Pager<'a> {
         None
     }
 
-    /// Whether a file with a path from `lowest` to `highest` could change the page. If not, the caller need not read or check such files.
+    /// Whether any file in `folder` whose path sorts between `lowest` and `highest`, inclusive, could change this page. If not, the caller
+    /// can skip all files in that range.
     pub fn wants(&self, folder: &ModelFolder, lowest: &str, highest: &str) -> bool {
         let ListRequest { prefix, max_keys, .. } = self.request;
         let [lowest, highest] = [lowest, highest].map(|path| [folder.as_str(), path].concat());
         let meets_prefix = highest >= *prefix && (lowest < *prefix || lowest.starts_with(prefix));
-        // Entries have the order of their keys.
+        // Grouping keys into common prefixes preserves their order, so all entries for this range lie between `first` and `last`.
         let first = self.request.common_prefix(&lowest).unwrap_or(&lowest);
         let last = self.request.common_prefix(&highest).unwrap_or(&highest);
         let fits = self.entries.len() <= *max_keys

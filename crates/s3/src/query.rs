@@ -15,7 +15,8 @@ const MAX_PARAMETERS: usize = 64;
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Parses the query of a URI. Refuses a repeated name, because a signature does not cover the order of its values.
+    /// Parses the query of a URI. Rejects a repeated parameter, because its values could be reordered without invalidating the request's
+    /// signature.
     pub(crate) fn from_uri(uri: &Uri) -> Result<Self, S3Error> {
         let mut pairs = Vec::new();
         for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {

@@ -34,7 +34,7 @@ impl XmlDocument {
     pub(crate) fn into_response(mut self) -> Response<String> {
         self.text.extend(["</", self.root, ">"]);
         let mut response = Response::new(self.text);
-        // The AWS Common Runtime compares the whole value, so it must have no charset.
+        // Do not add a charset, because the AWS Common Runtime requires `Content-Type` to be exactly `application/xml`.
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
         response
     }
@@ -45,7 +45,8 @@ impl XmlDocument {
             '<' => self.text.push_str("&lt;"),
             '>' => self.text.push_str("&gt;"),
             '"' => self.text.push_str("&quot;"),
-            // As in S3. XML 1.0 forbids most of these, which is why clients ask for `encoding-type=url`.
+            // Write control characters as character references, as S3 does. XML 1.0 forbids most of them, which is why clients ask for
+            // `encoding-type=url`.
             '\0'..='\x1f' => {
                 let _ = write!(self.text, "&#x{:x};", u32::from(character));
             }

@@ -7,7 +7,7 @@ use crate::gather::GatherBuffer;
 use crate::header::{MessageHeader, StreamPart, StreamRole};
 use crate::limits::{CHUNK_BYTES, Limits};
 
-/// Assembles chunked messages, a limited number at the same time.
+/// Reassembles messages from their chunks, and limits how many messages can be incomplete at once.
 #[derive(Debug)]
 pub(crate) struct ChunkAssembler {
     limits: Limits,
@@ -23,7 +23,7 @@ struct Open {
     header: MessageHeader,
     gather: GatherBuffer,
     total: usize,
-    /// Time that the reader has waited for this message.
+    /// Total time spent waiting for input since this message began. It counts against the message's timeout.
     waited: Duration,
 }
 

@@ -53,7 +53,7 @@ impl Compressor {
         let uncompressed_len = u32::try_from(payload.len()).ok()?;
         let max_len = payload.len() - payload.len().div_ceil(8);
         let smaller = if let Some(zstd) = &mut self.zstd {
-            // Compression stops when this room is full.
+            // Limit the buffer to `max_len`, so that zstd gives up once the output is too large to be worth sending.
             let mut smaller = Vec::with_capacity(max_len);
             zstd.compress_to_buffer(payload, &mut smaller).ok()?;
             smaller
@@ -111,7 +111,7 @@ impl Decompressor {
             return Err(codec_error(codec, "was not agreed on"));
         }
         let len = uncompressed_len as usize;
-        // One byte of LZ4 expands to at most 255, so a longer claim is false. Refuse it before allocating.
+        // One byte of LZ4 expands to at most 255 bytes. Reject a declared length that exceeds this ratio before allocating memory for it.
         if codec == Compression::Lz4 && len / 255 > payload.len() {
             return Err(codec_error(codec, "is shorter than it says"));
         }
@@ -135,7 +135,8 @@ impl Decompressor {
             self.zstd = Some(made.map_err(|_| codec_error(CODEC, "cannot be read: no memory"))?);
         }
         let Some(zstd) = &mut self.zstd else { return Ok(Vec::new()) };
-        // `decompress` trusts the length in the payload. The length in the header was checked.
+        // Size the buffer from the header's length, which has been checked against the limit. zstd's `decompress` would trust the unchecked
+        // length inside the payload.
         let mut plain = Vec::with_capacity(len);
         let damaged = |_| codec_error(CODEC, "is damaged or longer than it says");
         zstd.decompress_to_buffer(payload, &mut plain).map_err(damaged)?;

@@ -1,5 +1,5 @@
-//! CRC-32C (Castagnoli, RFC 3720 appendix B.4). Long inputs use the processor's CRC instructions if it has them. Inputs as
-//! short as a header use tables, because calling the other implementation costs more than the sum.
+//! CRC-32C (Castagnoli, RFC 3720 appendix B.4). Long inputs use the processor's CRC instructions if it has them. Short inputs, such as
+//! headers, use lookup tables, because calling the accelerated implementation costs more than computing their checksum.
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 
 /// Longest input, in bytes, for which lookup tables are faster than the processor's instructions.
@@ -21,7 +21,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 /// are independent, so the CPU can run them in parallel.
 #[inline]
 pub(crate) fn crc32c_of_fixed(first: [u8; 8], last: [u8; 4]) -> u32 {
-    // The zeros contribute nothing.
+    // Skip the four zero bytes of the checksum field, because their table entries are zero.
     let mut sum = 0;
     let word = u64::from_le_bytes(first) ^ u64::from(u32::MAX);
     for (table, byte) in TABLES[8..].iter().rev().zip(word.to_le_bytes()) {
@@ -116,7 +116,7 @@ impl Crc32c {
     }
 }
 
-/// Converts a checksum to its 32 bits. The CRC library returns a wider type for all algorithms.
+/// Narrows a checksum to `u32`. The `crc_fast` crate returns `u64` even for 32-bit algorithms.
 fn narrow(sum: u64) -> u32 {
     u32::try_from(sum).unwrap_or(u32::MAX)
 }

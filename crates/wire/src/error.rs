@@ -52,7 +52,7 @@ pub enum WireError {
         /// The checksum computed from the received payload.
         found: u32,
     },
-    /// A type that this version does not know.
+    /// The message type is unknown to this version.
     #[error("message type {found} is not known here; update this side")]
     UnknownType {
         /// The number of the unknown type.

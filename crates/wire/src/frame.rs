@@ -60,8 +60,8 @@ pub fn end_frame(out: &mut Segments, mark: FrameMark) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Writes a whole frame, with its length and checksum. Payloads of at least [`Segments::cut`] bytes are written by
-/// reference.
+/// Writes a whole frame to `out`, with its length and checksum. A payload of at least [`Segments::cut`] bytes is shared by reference
+/// instead of being copied.
 ///
 /// # Errors
 /// [`WireError::TooLarge`].

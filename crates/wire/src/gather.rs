@@ -8,7 +8,8 @@ use crate::limits::CHUNK_BYTES;
 /// For a message up to this length, the buffer grows to its final size in one step. This avoids copying a whole chunk again when the
 /// message is only slightly longer than a chunk.
 const MAX_SINGLE_GROW_BYTES: usize = 2 * CHUNK_BYTES;
-/// Maximum allocation for the first read of a payload. It is small, because the peer has only declared a length so far.
+/// Maximum number of bytes allocated for the first read of a payload. It is small, so that a peer cannot force a large allocation just by
+/// declaring a large length.
 const MAX_INITIAL_BYTES: usize = 4 << 10;
 /// The factor by which a full payload buffer grows. A factor of 2 would reserve less memory, but reallocate more often.
 const GROWTH_FACTOR: usize = 4;
@@ -68,7 +69,7 @@ impl GatherBuffer {
     /// Reserves capacity for the next read, and returns a writer that accepts at most `max_len` bytes.
     pub(crate) fn reserve_spare(&mut self, max_len: usize) -> Limit<&mut Vec<u8>> {
         if self.bytes.is_empty() {
-            // The peer has only announced the length so far, so allocate no more than this.
+            // Start with a small allocation, because the peer has declared a length but not yet sent any of the payload.
             let first = self.missing_bytes().min(max_len).min(MAX_INITIAL_BYTES);
             self.bytes.reserve_exact(first);
             return (&mut self.bytes).limit(first);

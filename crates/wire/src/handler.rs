@@ -25,8 +25,8 @@ const ECHO: &[u8] = &[1];
 
 /// A service that handles RPC requests.
 pub trait RpcService: Send + Sync {
-    /// Handles an RPC request from the member `from`. Returns `Some` to respond at once. To respond later, keep `ticket`, return `None`,
-    /// and call [`encode_response`] with the ticket's id.
+    /// Handles an RPC request from the cluster member `from`. Returns `Some` to respond at once. To respond later, return `None`, hold on
+    /// to `ticket` (the request's concurrency permit), and call [`encode_response`] with the ticket's id.
     fn call(&self, from: u64, request: RpcRequestView, ticket: Ticket) -> Option<RpcReply>;
 }
 

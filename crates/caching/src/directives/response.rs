@@ -9,8 +9,8 @@ use crate::structured::{self, Value};
 
 /// The cache directives of a response.
 ///
-/// A directive that is malformed or contradicts itself has the strictest meaning that it can have (RFC 9111 §4.2.1): a number
-/// becomes 0, a list of fields becomes all fields. Arguments of directives that take none are ignored.
+/// A directive that is malformed, or repeated with conflicting values, gets its strictest meaning (RFC 9111 §4.2.1). A duration becomes 0,
+/// and `private` or `no-cache` applies to the whole response. An argument is ignored if its directive takes none.
 ///
 /// ```
 /// use std::time::Duration;
@@ -125,10 +125,11 @@ impl ResponseDirectives {
                 Value::Boolean(false) => continue,
                 Value::Boolean(true) => None,
                 Value::String(list) => Some(list),
-                // Not a list of fields, nor is a number one.
+                // Only a string can list header names. Pass an empty list for other types, so that `private` or `no-cache` applies to the
+                // whole response.
                 Value::Integer(_) | Value::Other => Some(&b""[..]),
             };
-            // Other types must not be turned into numbers (RFC 9213 §2.1).
+            // Accept only an integer as a duration. Other types must not be converted to numbers (RFC 9213 §2.1).
             found.add(name, argument, || match value {
                 Value::Integer(seconds) => u64::try_from(seconds)
                     .ok()

@@ -13,7 +13,7 @@ pub(super) fn directives(line: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u
             return (directive, None);
         };
         let name = directive[..at].trim_ascii_end();
-        // No space may stand before the sign. What follows it is then not a valid argument.
+        // Whitespace before `=` is not allowed. In that case, return an empty argument, which callers treat as malformed.
         let argument = if name.len() == at { &directive[at + 1..] } else { &[] };
         (name, Some(argument))
     })

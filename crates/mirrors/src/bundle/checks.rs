@@ -52,7 +52,7 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
     for alias in &record.aliases {
         require(rules.is_repository(alias) && is_path(alias), "the name of a repository", alias)?;
     }
-    // Only the manifests of an image make these.
+    // Reject signatures and referrers on a model or package, because they can only come from an image's manifests.
     let mut attached = record.signatures.keys().chain(record.referrers.keys());
     attached.try_for_each(|attachment| {
         require(record.kind.shape() == ArtifactShape::Image, "a signature", attachment)

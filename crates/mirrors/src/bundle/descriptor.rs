@@ -10,7 +10,8 @@ use crate::record::{ArtifactRecord, RecordKind};
 /// The annotation in which `docker save` and containerd store an image's full name.
 pub(super) const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
 
-/// Creates an image record without files, taking the name from the annotations of `root`.
+/// Creates a record, with no files yet, for the image that the `index.json` entry `root` describes. The name and tag come from the entry's
+/// annotations. `version` is the image's digest.
 pub(super) fn new_image_record(
     root: &Descriptor,
     version: String,
@@ -34,11 +35,12 @@ pub(super) fn new_image_record(
 pub(super) fn name_of(root: &Descriptor) -> Option<&str> {
     let name = match [FULL_NAME_ANNOTATION, ANNOTATION_REF_NAME].map(|name| annotation(root, name))
     {
-        // An export has completed it, and the mirror's registry may have no `library/`.
+        // Prefer the short name (`alpine`) if an export merely expanded it to the full name (`docker.io/library/alpine`). The mirrored
+        // registry may have no `library/` namespace.
         [Some(full), Some(short)] if full == full_name(short) => Some(short),
         [full, short] => full.or(short),
     };
-    // A single word is a tag by convention.
+    // Ignore a single word, such as `latest`. By convention it is a tag, not an image name.
     name.filter(|name| name.contains(['/', ':']))
 }
 

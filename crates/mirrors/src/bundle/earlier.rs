@@ -19,7 +19,7 @@ pub struct EarlierFile {
     pub artifact: String,
     /// The kind of mirror that serves the file.
     pub kind: RecordKind,
-    /// The path of the file's mirror, as in [`ArtifactRecord::mirror`].
+    /// The URL path of the mirror that serves the file, as in [`ArtifactRecord::mirror`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
     /// The file's path relative to the mirror, from [`ArtifactRecord::path_of`].
@@ -54,7 +54,8 @@ pub(super) struct EarlierList {
 }
 
 impl EarlierFile {
-    /// Returns the files that a node has after importing `artifact`, including files reused from earlier bundles.
+    /// Lists the files that a node has after importing `artifact`, so that a later bundle can omit them. This includes files that
+    /// `artifact` itself reuses from earlier bundles.
     pub fn all_of(artifact: &ArtifactRecord) -> impl Iterator<Item = Self> {
         artifact.files.iter().filter_map(|file| {
             Some(Self {

@@ -9,13 +9,13 @@ const MAX_QUOTED_CHARS: usize = 200;
 /// Why a bundle is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BundleError {
-    /// A header of the archive is wrong.
+    /// A tar header is invalid.
     #[error("the bundle is damaged or no tar archive: {0}")]
     Archive(&'static str),
     /// The bundle ends too early.
     #[error("the bundle is cut off; copy it again")]
     Cut,
-    /// An entry is not allowed.
+    /// An archive entry is not allowed. Contains the entry's path and the reason.
     #[error("the entry {0:?} of the bundle {1}")]
     Entry(String, &'static str),
     /// The bundle lacks an entry that it refers to.
@@ -27,10 +27,10 @@ pub enum BundleError {
     /// Content does not match its digest.
     #[error("{0} does not have the digest that the bundle states for it; copy the bundle again")]
     WrongDigest(String),
-    /// A document cannot be read.
+    /// A metadata document, such as a manifest, is invalid. Contains the document's name and the reason.
     #[error("{0} of the bundle is malformed: {1}")]
     Malformed(String, String),
-    /// A name in the bundle is unsafe, because it could resolve to different content than it suggests.
+    /// A name is invalid or could resolve to unrelated content. Contains what was expected, such as "a tag", and the rejected name.
     #[error("the bundle has {1:?} as {0}, which is not valid")]
     Name(&'static str, String),
     /// An image has no name.

@@ -1,6 +1,7 @@
-//! Images as other tools name and list them.
+//! Expands short image names, and attaches signatures and OCI referrers to their images.
 //!
-//! Signatures and referrers are entries of a bundle's index, and become parts of their images.
+//! A bundle's index lists signatures and referrers as separate entries. An import merges them into the record of the image that they refer
+//! to.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::preset::parse_host;
@@ -16,8 +17,8 @@ pub(super) fn full_name(name: &str) -> String {
     }
 }
 
-/// Merges each signature or referrer into the records of the images that it refers to. If there is no such image, it remains a separate
-/// record. `spend` is called with the number of files examined, so that the caller can limit the work.
+/// Merges the record of each signature or OCI referrer into the records of the images that it refers to. A record whose image is missing
+/// stays separate. `spend` receives the cost of each merge, counted in files, and can return an error to limit the work.
 pub(super) fn attach_referrers<E>(
     records: Vec<ArtifactRecord>,
     mut spend: impl FnMut(usize) -> Result<(), E>,
@@ -35,7 +36,8 @@ pub(super) fn attach_referrers<E>(
     }
     let mut used = BTreeSet::new();
     for image in whole.iter_mut().filter(|record| record.kind.shape() == ArtifactShape::Image) {
-        // The files grow meanwhile, because a referrer may be signed too.
+        // Iterate by index, because the loop appends each referrer's files to `image.files`. The new files must be visited too, since a
+        // referrer may itself be signed.
         for at in 0..usize::MAX {
             let Some(path) = image.files.get(at).map(|file| image.path_of(file)) else { break };
             for attachment in attachments.get(&path).into_iter().flatten() {

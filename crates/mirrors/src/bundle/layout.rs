@@ -21,7 +21,7 @@ use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Ref
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
 /// Maximum total size in bytes of a bundle's index, manifests and configurations. It allows 50,000 npm package versions at 10 KiB each.
 const MAX_TOTAL_BYTES: u64 = 512 << 20;
-/// Maximum number of files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
+/// Maximum total number of files, folders and tags in a bundle's artifacts. A shared manifest counts once for each reference to it.
 const MAX_FILES: usize = 200_000;
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -31,8 +31,8 @@ const MANIFEST_TYPES: [&str; 4] =
 /// The prefix of Straightway's media types.
 const VENDOR_TYPE_PREFIX: &str = "application/vnd.straightway.";
 pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
-/// The config media type of a model imported from a local folder. Older releases reject this unknown type. That is intended, because they
-/// would otherwise request the model from the upstream service.
+/// The config media type of a model that was imported from a local folder and does not exist upstream. The separate type makes older
+/// releases reject the bundle instead of requesting the model from the upstream service.
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
 /// The annotation on an image's index entry that lists the digests of blobs missing from the bundle, separated by commas.
 pub(super) const ABSENT_ANNOTATION: &str = "vnd.straightway.absent";
@@ -78,7 +78,7 @@ pub struct ImageParts {
     referrer: Option<Referrer>,
 }
 
-/// Collects the documents of a bundle.
+/// Collects a bundle's manifests and configurations by following the references from `index.json`.
 #[derive(Debug)]
 pub(super) struct LayoutReader {
     index: Vec<u8>,
@@ -88,7 +88,8 @@ pub(super) struct LayoutReader {
     /// Maps the hex digest of each document that is still needed to `(length, is_manifest)`.
     wanted: BTreeMap<String, (u64, bool)>,
     documents: Vec<(String, Vec<u8>)>,
-    /// For each document read so far, its position in the document list and, for a manifest, the parts that it refers to.
+    /// Maps the hex digest of each document read so far to `(index in documents, parsed manifest)`. The second value is `None` unless the
+    /// document is a manifest.
     known: BTreeMap<String, (usize, Option<ImageParts>)>,
     total_bytes: u64,
 }
@@ -127,8 +128,8 @@ impl BundleContents {
         Ok(layout.finish(mode)?)
     }
 
-    /// Returns a digest of the bundle's artifact names, versions and reused blobs. An import uses it to record on behalf of which bundle
-    /// the artifacts are kept.
+    /// Returns the bundle's ID: a digest of its artifact names, versions and reused blobs. An import records this ID as the reason why the
+    /// artifacts are protected from eviction.
     pub fn digest(&self) -> String {
         let names = self.artifacts.iter().map(ArtifactRecord::name);
         let texts: BTreeSet<_> =
@@ -352,8 +353,9 @@ impl LayoutReader {
         })
     }
 
-    /// Adds each unnamed signature to the repositories that contain the signed manifest. Signatures for platforms missing from the bundle
-    /// are skipped.
+    /// Appends a record to `artifacts` for each signature that has no image name, using the repository of each image that it signs.
+    /// `by_subject` groups these signatures by the digest of the signed manifest. Signatures of platforms missing from the bundle are
+    /// skipped.
     fn add_unnamed_signatures(
         &self,
         artifacts: &mut Vec<ArtifactRecord>,
@@ -366,7 +368,8 @@ impl LayoutReader {
         }
         let mut seen = BTreeSet::new();
         let mut at = 0;
-        // The list grows meanwhile, because an attestation may be signed too.
+        // Iterate by index, because the loop appends to `artifacts`. The new records must be visited too, since an attestation may itself
+        // be signed.
         while let Some(image) = artifacts.get(at) {
             let manifests = image
                 .files
@@ -414,6 +417,7 @@ impl LayoutReader {
     }
 
     /// Builds the record of a model or package from its configuration blob, and matches the record's files to the manifest's layers.
+    /// `titles` are the layers' file names. `budget` is the number of files that the bundle may still contain.
     fn record_from_config(
         &self,
         parts: &ImageParts,
@@ -424,7 +428,8 @@ impl LayoutReader {
         let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing_blob_error(config))?;
         let bytes = &self.documents[*at].1;
         let what = format!("the blob {}", config.digest_text());
-        // A long configuration counts too, because it is parsed each time.
+        // Charge at least one file per 256 bytes of configuration, because the configuration is parsed again for every manifest that refers
+        // to it.
         spend(budget, layers.len().max(bytes.len() / 256))?;
         let mut artifact: ArtifactRecord = parse(&what, bytes)?;
         spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
@@ -451,8 +456,9 @@ impl LayoutReader {
         }
     }
 
-    /// Builds the record for the image `root`. The name is `repository` if given, and otherwise comes from the descriptor. A multi-platform
-    /// image needs only one platform's manifest to be present.
+    /// Builds the record of the image that the `index.json` entry `root` describes. `repository`, if given, replaces the name in the entry.
+    /// A multi-platform image needs only one platform's manifest to be present. `budget` is the number of files that the bundle may still
+    /// contain.
     fn image_record(
         &self,
         root: &Descriptor,
@@ -492,11 +498,12 @@ impl LayoutReader {
                 spend(budget, 1 + parts.manifests.len() + parts.blobs.len())?;
                 open.extend(parts.manifests.iter().rev().cloned());
                 if let Some(referrer) = &parts.referrer {
-                    // Its annotations are copied each time.
+                    // Charge the budget for the referrer's size, because its annotations are copied into every record that includes it.
                     spend(budget, usize::try_from(manifest.len / 256).unwrap_or(usize::MAX))?;
                     image.referrers.insert(manifest.digest_text(), referrer.clone());
                 }
-                // An empty index, such as a referrer with only annotations, lacks nothing either.
+                // Any manifest without child manifests counts as a platform. This includes an empty index, such as a referrer with only
+                // annotations, because it has no platform that could be missing.
                 has_platform |= parts.manifests.is_empty();
                 for blob in &parts.blobs {
                     add("blobs", blob, None);
@@ -517,8 +524,8 @@ fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
     Ok(())
 }
 
-/// Subtracts a model's folders from `budget`, the remaining number of entries allowed. Each folder becomes a listing entry, and one file
-/// path can contain hundreds of folders.
+/// Subtracts a model's folders from `budget`, the number of files and folders that the bundle may still contain. Folders count because each
+/// becomes an entry in the model's file listing, and one path can contain hundreds of them.
 fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
     let mut seen = BTreeSet::new();
     let folders = model.files.iter().flat_map(RecordedFile::folders);

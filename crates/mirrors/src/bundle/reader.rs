@@ -114,7 +114,8 @@ impl BundleReader {
         Ok(BundleStep::More)
     }
 
-    /// Finishes reading the metadata documents, and switches to reading blobs.
+    /// Switches from reading metadata to reading blobs, unless that has already happened. Returns the lengths of the blobs still expected,
+    /// by hex digest.
     fn begin_blobs(&mut self) -> Result<&mut BTreeMap<String, u64>, BundleError> {
         self.phase = match std::mem::replace(&mut self.phase, ReadPhase::Marker) {
             ReadPhase::Documents(layout) => {

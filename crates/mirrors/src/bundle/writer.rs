@@ -38,7 +38,7 @@ pub struct LayoutWriter {
 pub struct LeftOut {
     /// All blobs that the bundle lacks.
     pub absent: Vec<String>,
-    /// The absent blobs that the chosen platforms do not need.
+    /// The subset of `absent` that only unselected platforms of the image need.
     pub omitted: Vec<String>,
 }
 
@@ -86,7 +86,8 @@ impl LayoutWriter {
         blob
     }
 
-    /// Adds an image to the bundle's index under `name`. Its manifests must have been added already.
+    /// Adds an image to the bundle's index under `name`. `root` is its top-level manifest, and `left_out` lists the blobs that the bundle
+    /// lacks. The image's manifests must have been added already.
     pub fn add_image(
         &mut self,
         name: String,
@@ -99,7 +100,7 @@ impl LayoutWriter {
             (OMITTED_ANNOTATION, left_out.omitted.join(",")),
         ];
         let absent = lists.into_iter().filter(|(_, list)| !list.is_empty());
-        // containerd does not complete a short name, and Kubernetes only looks for the full one.
+        // Also record the fully qualified name. Kubernetes looks images up only by that name, and containerd does not expand a short one.
         let names = [(ANNOTATION_REF_NAME, name.clone()), (FULL_NAME_ANNOTATION, full_name(&name))];
         let annotations = names.into_iter().chain(absent);
         self.roots.insert(name, descriptor(media_type, root, annotations));
@@ -118,7 +119,7 @@ impl LayoutWriter {
         mut earlier: BTreeSet<EarlierFile>,
     ) -> Result<BundleContents, BundleError> {
         let whole = self.take_contents()?;
-        // An empty file is not worth depending on another bundle.
+        // Never omit an empty file, because that would add a dependency on an earlier bundle without saving any content.
         let needed: BTreeSet<_> =
             whole.blobs.iter().filter(|blob| blob.len > 0).map(|blob| &blob.hex).collect();
         earlier.retain(|file| needed.contains(&file.blob) && file.is_valid());
@@ -129,7 +130,7 @@ impl LayoutWriter {
         for files in Vec::from_iter(earlier).chunks(MAX_FILES_PER_LIST) {
             let list = EarlierList { media_type: EARLIER_TYPE.to_owned(), files: files.to_vec() };
             let blob = self.add_document(to_sorted_json(&list)?);
-            // No name begins with a space, so the lists come first.
+            // The leading space sorts these lists to the start of the index, because no artifact name begins with a space.
             self.roots.insert(format!(" {}", blob.hex), descriptor(EARLIER_TYPE, &blob, []));
         }
         self.take_contents()
@@ -163,7 +164,7 @@ fn descriptor(
     descriptor
 }
 
-/// Serializes a document with sorted keys, because annotations have no order of their own.
+/// Serializes a document as JSON with sorted keys. Annotations are stored in a hash map, so the output would otherwise vary between runs.
 fn to_sorted_json(document: &impl Serialize) -> Result<Vec<u8>, BundleError> {
     let value = serde_json::to_value(document);
     let mut value = value.map_err(|error| BundleError::malformed("a manifest", error))?;

@@ -1,6 +1,6 @@
 //! Extracts array elements, such as the files of a Python project page, from a streamed JSON object.
 
-/// Maximum length of an object in bytes. A longer one is skipped.
+/// Maximum length of an array element in bytes. Longer elements are skipped.
 const MAX_ELEMENT_BYTES: usize = 32 * 1024;
 /// The JSON nesting depth inside an array element: 1 for the document, 2 for the array, 3 for the element.
 const ELEMENT_DEPTH: usize = 3;

@@ -14,8 +14,8 @@ const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
 const RATIO_EXEMPT_BYTES: u64 = 64 << 20;
 /// Maximum compression ratio, as protection against decompression bombs. Real documents reach a ratio of 30.
 const MAX_COMPRESSION_RATIO: u64 = 200;
-/// The allowance for gzip overhead, which stops an endless stream of empty blocks. A document is rejected once `compressed > 2 * decoded +
-/// MAX_PADDING_BYTES`. The allowance covers the largest gzip header (192 KiB).
+/// The number of bytes allowed for gzip overhead, enough for the largest gzip header (192 KiB). A document is rejected once
+/// `compressed > 2 * decoded + MAX_PADDING_BYTES`, which stops an endless stream of empty gzip blocks.
 const MAX_PADDING_BYTES: u64 = 256 << 10;
 /// Maximum number of input bytes processed per call to `step`. The decoder's output per call is at most a few times as large.
 const STEP_BYTES: usize = 32 * 1024;
@@ -45,7 +45,7 @@ pub struct DocumentFilter {
 }
 
 impl DocumentFilter {
-    /// A filter for one document.
+    /// Creates a filter for one document. It decompresses the input if `is_gzip` is set, and then applies `rewriter`, if any.
     pub fn new(is_gzip: bool, rewriter: Option<Rewriter>) -> Self {
         let decoder = is_gzip.then(|| Box::new(MultiGzDecoder::new(Vec::new())));
         Self { decoder, rewriter, taken: 0, decoded: 0, given: 0 }
@@ -67,7 +67,7 @@ impl DocumentFilter {
 
     /// Flushes the remaining output to `out`. Call this after the last input byte.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Result<(), DocumentError> {
-        // An empty body may be labelled as compressed.
+        // Skip the decoder if it got no input. An origin may label an empty body as gzip, although that is not a valid gzip stream.
         if let Some(decoder) = self.decoder.take().filter(|_| self.taken > 0) {
             self.write_decoded(0, &decoder.finish()?, out)?;
         }

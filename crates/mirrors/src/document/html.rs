@@ -5,7 +5,7 @@ use std::ops::Range;
 /// Maximum length of a tag in bytes. A longer one counts as text.
 const MAX_TAG_BYTES: usize = 16 * 1024;
 
-/// A part of a page.
+/// A piece of an HTML page: a tag, or the text between tags.
 pub(crate) enum HtmlPiece<'a> {
     /// A whole tag, with its angle brackets.
     Tag(&'a [u8]),
@@ -17,7 +17,7 @@ pub(crate) enum HtmlPiece<'a> {
 pub(crate) struct HtmlScanner {
     /// The buffered bytes of the current tag. Empty between tags.
     held: Vec<u8>,
-    /// The quote that ends the current value.
+    /// The quote character that will close the current attribute value, or `None` outside a quoted value.
     quote: Option<u8>,
     /// True after an `=`, where a quote starts an attribute value. Elsewhere, such as in a comment, a quote is an ordinary character.
     is_after_equals: bool,

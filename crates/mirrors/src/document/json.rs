@@ -71,7 +71,8 @@ impl JsonScanner {
             (State::InName | State::InValue | State::InOther, _) => {
                 self.push_string_byte(byte, map, out);
             }
-            // Dropped, because any amount of it would have to be held.
+            // Drop whitespace between the name and the colon. The name is still buffered, so preserving the whitespace would need an
+            // unbounded buffer.
             (State::BeforeColon, _) if byte.is_ascii_whitespace() => {}
             (State::BeforeColon, b':') => {
                 if let MemberEdit::Name(new) = self.change {

@@ -10,8 +10,9 @@ use super::json::{JsonScanner, MemberEdit};
 pub enum Rewrite {
     /// Rewrites the links in the named JSON fields, or in HTML `href` attributes, to paths on the node.
     Paths(&'static str),
-    /// Rewrites the links in the named JSON fields to absolute URLs on the node, for clients that cannot resolve relative links. Values
-    /// that do not start like a URL or with a slash are unchanged, because a dependency or script may have the same field name.
+    /// Rewrites the links in the named JSON fields to absolute URLs on the node, for clients that cannot resolve relative links. Only
+    /// values that start with `http://`, `https://` or `/` are changed, because an unrelated field, such as a package's dependency or
+    /// script, may have the same name.
     Urls(&'static str),
     /// Sets the named JSON fields to a fixed absolute URL on the node. The second string is that URL's path relative to the mirror.
     Fixed(&'static str, &'static str),
@@ -20,7 +21,7 @@ pub enum Rewrite {
 }
 
 impl Rewrite {
-    /// Whether the result depends on the scheme and host by which the client reaches the node.
+    /// Whether the rewritten document contains absolute URLs of this node, and so depends on the scheme and host that the client used.
     pub fn names_node(self) -> bool {
         matches!(self, Self::Urls(_) | Self::Fixed(..))
     }
@@ -63,7 +64,8 @@ impl Rewriter {
         Self { syntax, map }
     }
 
-    /// Makes the rewriter skip JSON list entries whose `size` field exceeds `limit`.
+    /// Makes the rewriter leave an entry of a JSON file listing unchanged if its `size` field exceeds `limit`. Has no effect if `limit` is
+    /// `None`.
     #[must_use]
     pub fn sparing_above(self, limit: Option<u64>) -> Self {
         let syntax = match (self.syntax, limit) {

@@ -61,8 +61,8 @@ pub(crate) struct ListEntry {
     pub(crate) path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     lfs: Option<LargeFile>,
-    /// The file's hash in Xet, the hub's protocol for large files. It is exposed only for files too large for a plain download, which
-    /// Python's `HfFileSystem` cannot fetch without the hash.
+    /// The file's hash in Xet, the hub's protocol for large files. Clients see it only if the file is too large for a plain download,
+    /// because Python's `HfFileSystem` cannot fetch such a file without the hash.
     #[serde(rename = "xetHash", skip_serializing_if = "Option::is_none")]
     xet_hash: Option<String>,
     #[serde(flatten)]
@@ -177,7 +177,7 @@ impl<'a> ListSearch<'a> {
         }
     }
 
-    /// Processes one listing entry taken from an artifact record.
+    /// Processes one listing entry that comes from the node's stored record of a model instead of from a listing page.
     pub(crate) fn add(&mut self, entry: ListEntry) {
         drop(self.process_entry(entry));
     }
@@ -208,7 +208,8 @@ impl<'a> ListSearch<'a> {
         Ok(())
     }
 
-    /// Builds the response after the last page has been fed. For a request for an existing file, this is a `HEAD` response.
+    /// Builds the response after the last page has been fed. If the request is for a file that exists, the response has only the file's
+    /// headers, as for `HEAD`.
     pub fn finish(self) -> Response<String> {
         let commit = json!(self.commit);
         let found = self.found.get(1..).unwrap_or_default();
@@ -287,7 +288,8 @@ impl ListEntry {
         entry
     }
 
-    /// Returns the fields of this entry that are missing or different in `derived`. Empty if the two entries describe different content.
+    /// Returns the JSON fields of this entry that are missing or different in `derived`, the entry that the node can generate by itself.
+    /// Only these fields need to be recorded. Empty if the two entries describe different content.
     pub(crate) fn fields_differing_from(&self, derived: &Self) -> JsonFields {
         if !self.has_content_of(derived) {
             return JsonFields::new();
@@ -301,7 +303,8 @@ impl ListEntry {
         fields
     }
 
-    /// Merges in the fields of the recorded `entry`, unless the result would describe different file content.
+    /// Merges in `entry`, the extra JSON fields that were recorded from the hub's listing. Ignores them if they would change the type, the
+    /// path, or a file's size or digest.
     pub(crate) fn with_recorded_fields(self, entry: Option<&ServiceEntry>) -> Self {
         let Some(entry) = entry else { return self };
         let mut fields = self.fields();
@@ -312,7 +315,9 @@ impl ListEntry {
             .unwrap_or(self)
     }
 
-    /// Exposes a Xet hash only if this is an LFS file larger than `len`. Uses the file's SHA-256 if the hub gave no Xet hash.
+    /// Sets `xetHash`, which lets clients download with the hub's Xet protocol, only if this is an LFS file larger than `len` bytes. The
+    /// file's SHA-256 is used if the hub gave no hash. For other files, or if `len` is `None`, the hash moves to a field that clients
+    /// ignore.
     pub(crate) fn with_xet_above(mut self, len: Option<u64>) -> Self {
         let stated = self.xet_hash.take();
         if let Some(large) = self.lfs.as_ref().filter(|_| len.is_some_and(|len| self.size > len)) {
@@ -346,7 +351,8 @@ impl ListEntry {
         self.kind == "file"
     }
 
-    /// Formats the entry as an element of the `siblings` array in the repository metadata.
+    /// Formats this file as an element of `siblings`, the file list in the repository metadata. `stated` is the hub's own element for the
+    /// file, if known. `has_blobs` adds the file's size and digests.
     fn to_sibling_json(&self, stated: Option<Value>, has_blobs: bool) -> String {
         let mut sibling = stated.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {

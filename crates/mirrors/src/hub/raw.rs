@@ -18,7 +18,8 @@ pub fn file_of_raw(path: &str) -> Option<String> {
         [_, "raw", _, _, ..] => 1,
         _ => return None,
     };
-    // Rights are checked for the returned path, so it must not be another spelling of a private one.
+    // Reject alternative spellings of a repository name, such as `NAME.git`. Access rights are checked against the returned path, so such a
+    // spelling could bypass the rules for a private repository.
     let name = &segments[..action];
     if !is_repository(&name.join("/"))
         || name.iter().any(|part| part.strip_suffix(".git").is_some())

@@ -60,7 +60,8 @@ impl HubRequest {
     /// An alias of the default branch. Request parsing replaces it with [`Self::MAIN`].
     pub const HEAD: &str = "HEAD";
 
-    /// Parses a request's path and query. The request must be cacheable or a read-only `POST` according to `preset`.
+    /// Parses the path and query in `place`. Returns `None` if a file listing cannot answer the request. The caller must have checked that
+    /// `preset` treats the request as cacheable or as a read-only `POST`.
     pub fn of(preset: &dyn Preset, place: &Place) -> Option<Self> {
         if !preset.is_hub() {
             return None;
@@ -75,7 +76,7 @@ impl HubRequest {
             },
             [] => return None,
         };
-        // Only old repositories have no owner.
+        // Try `OWNER/NAME` (two segments) before `NAME` alone, because only old repositories have no owner.
         [2, 1].into_iter().find_map(|len| {
             let (name, rest) = rest.split_at_checked(len)?;
             let (revision, question) = match rest {
@@ -113,7 +114,8 @@ impl HubRequest {
         Some((Self { repository, ..self.clone() }, entry))
     }
 
-    /// Reads the body of a `POST` to `paths-info`, which is JSON or a form.
+    /// Adds the paths from `body` to a `paths-info` request. The body is JSON or form-encoded. Returns `None` if it is malformed, or if
+    /// this is another kind of request.
     pub fn with_body(self, body: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Sent<T> {
@@ -152,8 +154,8 @@ impl HubRequest {
         status == StatusCode::NOT_FOUND && header(head, ERROR_CODE_HEADER) == Some(ENTRY_NOT_FOUND)
     }
 
-    /// Whether the hub's response means that the client may no longer list the repository's files. A `GatedRepo` error for an anonymous
-    /// client does not count, because the listing of a gated repository is public.
+    /// Whether the hub's response means that the client may no longer list the repository's files. `has_login` is true if the request had
+    /// credentials. A `GatedRepo` error for an anonymous request does not count, because the listing of a gated repository is public.
     pub fn is_withdrawn(status: StatusCode, head: &HeaderMap, has_login: bool) -> bool {
         match (status, header(head, ERROR_CODE_HEADER)) {
             (StatusCode::NOT_FOUND, code) => code == Some("RepoNotFound"),
@@ -174,7 +176,7 @@ fn parse_api_request<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, 
         ["revision", revision] => (*revision, info),
         ["refs"] => (HubRequest::MAIN, HubQuestion::Refs),
         ["paths-info", revision] => (*revision, HubQuestion::Paths(BTreeSet::new())),
-        // Only the hub knows where its cursor points.
+        // Leave requests with a pagination `cursor` to the hub, because only the hub can interpret the cursor.
         ["tree", rest @ ..] if parameters(query, "cursor").next().is_none() => {
             let (revision, folder) = rest.split_first().unwrap_or((&HubRequest::MAIN, &[]));
             let folder = percent_decode(&folder.join("/")).trim_matches('/').to_owned();
@@ -246,7 +248,8 @@ impl HubRepository {
         Some(format!("{}/tree/{revision}?{query}", self.api_path()))
     }
 
-    /// Returns the API paths whose responses may resolve `revision` to a commit. The first path is the revision's metadata.
+    /// Returns the API paths whose responses may tell which commit the branch or tag `revision` points to. The first path returns the
+    /// metadata of that revision.
     pub fn pointer_paths(&self, revision: &str) -> Vec<String> {
         let api = self.api_path();
         let mut paths = vec![format!("{api}/revision/{revision}"), format!("{api}/refs")];
@@ -278,7 +281,7 @@ impl HubRepository {
             full_name: Option<String>,
             target_commit: String,
         }
-        // A description has `tags` too, which are words.
+        // Try to parse repository metadata first. It also has a `tags` field, but that field lists keywords, not Git tags.
         if let Ok(Description { sha }) = serde_json::from_slice(document) {
             return is_hex(&sha, 40).then_some((sha, true));
         }

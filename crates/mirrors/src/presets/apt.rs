@@ -12,8 +12,8 @@ const PACKAGE_EXTENSIONS: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
 const INDEX_PREFIXES: [&str; 6] =
     ["Packages", "Sources", "Contents-", "Translation-", "Components-", "Commands-"];
 const COMPRESSION_SUFFIXES: [&str; 7] = [".xz", ".gz", ".zst", ".bz2", ".lzma", ".lz4", ""];
-/// The single group name (see [`PathTies`]) that links all packages to all indexes, because a package's path does not say which suites list
-/// it.
+/// The name of the [`PathTies`] group that associates package files with the indexes that may list them. All packages share one group,
+/// because a package's path does not say which suites list it.
 const POOL_FAMILY: &str = "";
 /// Maximum folder depth between a `Release` file and a file that it lists.
 const MAX_DEPTH: usize = 4;
@@ -72,7 +72,8 @@ impl Preset for Apt {
         }
         let is_in_pool = path.split('/').any(|folder| folder == "pool");
         let is_source = is_in_pool && (name.contains(".tar.") || name.contains(".diff."));
-        // Outside the pool, vendors replace files such as `NAME_current_amd64.deb`.
+        // Outside `pool/`, treat a package as immutable only if its name has a version number, because vendors overwrite files such as
+        // `NAME_current_amd64.deb`.
         let has_version = name
             .split('_')
             .nth(1)
@@ -173,8 +174,8 @@ fn parse_release_line(line: &[u8]) -> Option<(Digest, &str)> {
     Some((digest, words.nth(1)?.trim_start_matches("./")))
 }
 
-/// Creates a search for a package's stanza in a `Packages` index. The `Filename` field is matched as a path suffix, because it is relative
-/// to a URL in apt's sources that the node does not know.
+/// Creates a search for the SHA-256 of the package at `path` in the `Packages` file at `index`. A stanza matches if its `Filename` is a
+/// suffix of `path`. `Filename` is relative to the repository URL in apt's sources, which the node does not know.
 fn search_packages(index: &str, path: &str) -> Box<dyn Search> {
     let index = format!("/{}", percent_decode(index));
     let path = format!("/{}", percent_decode(path));
@@ -188,7 +189,8 @@ fn search_packages(index: &str, path: &str) -> Box<dyn Search> {
         } else if let Some(name) = value(b"Filename:") {
             let name = name.trim_start_matches("./");
             let root = path.strip_suffix(name).filter(|root| root.ends_with('/'));
-            // Another repository of the origin may have other bytes under the same name.
+            // Check that the index and the package are in the same repository. Another repository on this origin may have a different file
+            // with the same name.
             let list = root.and_then(|root| index.strip_prefix(root));
             is_named = list
                 .is_some_and(|list| list.starts_with("dists/") || name.starts_with(parent(list)));

@@ -1,4 +1,5 @@
-//! conda channels. No digest is checked, because the index that has them is too large to search for each package.
+//! The preset for conda channels. Package digests are not verified, because the index that lists them is too large to search for each
+//! package.
 use crate::preset::{About, Place, Preset, file_name, is_hex, parent, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
@@ -28,7 +29,8 @@ impl Preset for Conda {
     }
 
     fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
-        // A `.jlap` has only patches, so it stands in for no other form. Clients try it after the shards.
+        // Clients try `.jlap` right after the sharded index (position 0), so both have the same fallbacks. It is never a fallback itself,
+        // because it contains only patches.
         let mut forms = INDEX_SUFFIXES.into_iter().enumerate().chain([(0, ".jlap")]);
         let asked = forms.find_map(|(at, end)| {
             Some((file_name(path).strip_suffix(end)?, &INDEX_SUFFIXES[at + 1..]))
@@ -80,12 +82,12 @@ impl Preset for Conda {
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
-        // `t/TOKEN/CHANNEL/…` has a secret, which must not become part of a key.
+        // Do not cache `t/TOKEN/CHANNEL/…`, because the secret token would become part of the cache key.
         if path.starts_with("t/") && path.split('/').count() > 3 {
             return None;
         }
         let name = file_name(path);
-        // A shard of the index is named by its hash.
+        // An index shard is named by its hash, so it is immutable and can be cached like a package.
         if name.strip_suffix(".msgpack.zst").is_some_and(|stem| is_hex(stem, 64)) {
             return Some(Resource::package());
         }

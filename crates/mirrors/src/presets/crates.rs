@@ -77,7 +77,7 @@ impl Preset for Crates {
     }
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
-        // Registries take a dash for an underscore.
+        // Registries treat `-` and `_` in a crate name as equal, so access rules must check both spellings.
         let name = self.subject(place).map(|subject| subject.repository);
         name.into_iter().flat_map(|name| [name.replace('_', "-"), name.replace('-', "_")]).collect()
     }

@@ -1,7 +1,7 @@
 //! The preset for OCI registries, which serve container images and Ollama models.
 //!
-//! Clients send credentials only after a 401 challenge, so the node issues its own. The bearer token that it hands out is the client's
-//! `Basic` header in base64url, so issuing a token needs neither state nor an origin request.
+//! Clients send credentials only after a 401 challenge, so the node sends a challenge that points to its own token endpoint. The bearer
+//! token from that endpoint is the client's `Basic` header in base64url, so the node needs neither state nor an origin request to issue it.
 use data_encoding::BASE64URL_NOPAD;
 use http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
@@ -92,7 +92,8 @@ impl Preset for Docker {
         query: Option<&str>,
         origin: Origin<'_>,
     ) -> Option<Place> {
-        // The owners on Docker Hub have no dot.
+        // A first segment that looks like a host may be an owner name with a dot. That is impossible on Docker Hub, whose owner names have
+        // no dots.
         let may_be_name = origin.host != HUB && namespace(query).is_none();
         let place = Place { host: None, path: path.to_owned(), query: query.map(str::to_owned) };
         (may_be_name && parse_endpoint(path).is_some()).then_some(place)
@@ -108,7 +109,7 @@ impl Preset for Docker {
     }
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
-        // The origin may be a mirror of Docker Hub.
+        // The origin may be a mirror of Docker Hub, which resolves `NAME` to `library/NAME`.
         let name =
             parse_endpoint(&place.path).map(|(name, ..)| name).filter(|name| !name.contains('/'));
         name.filter(|_| place.host.is_none())
@@ -168,7 +169,7 @@ impl Preset for Docker {
     }
 
     fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
-        // skopeo writes two slashes.
+        // Accept skopeo's `docker://IMAGE` syntax by stripping the two slashes.
         let typed = typed.strip_prefix("//").unwrap_or(typed);
         let (named, digest) = typed.split_once('@').map_or((typed, None), |(a, b)| (a, Some(b)));
         let tagged = named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
@@ -213,7 +214,7 @@ impl Preset for Docker {
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
-        // The digest of a signed manifest of schema 1 leaves out the signatures.
+        // Ignore the digest of a signed schema 1 manifest. It is computed without the signatures, so it would not match the body.
         let is_signed = header(headers, "content-type")
             .is_some_and(|media_type| media_type.contains("+prettyjws"));
         parse_digest(header(headers, "docker-content-digest")?).filter(|_| !is_signed)
@@ -227,7 +228,7 @@ impl Preset for Docker {
         let is_read = matches!(*client.method, Method::GET | Method::HEAD);
         let has_login = client.authorization.is_some() || client.has_node_token;
         Some(match client.path {
-            // After a 404 for `POST`, containerd asks with `GET`.
+            // Issue tokens only for `GET` and `HEAD`. containerd tries `POST` first, and falls back to `GET` after a 404.
             "token" if is_read => token_response(client),
             "token" => error_response(StatusCode::NOT_FOUND, "", "ask for a token with GET"),
             _ if !is_read => {
@@ -278,18 +279,19 @@ impl Preset for Docker {
         if let Some(named) = namespace(client.target.split_once('?').map(|(_, query)| query)) {
             set(HeaderName::from_static("oci-namespace"), &percent_decode(named));
         }
-        // Ollama asks for its ranges there, and fails without it.
+        // Set `Location` to the blob's own URL. Ollama sends its range requests to that URL, and fails if the header is missing.
         if status.is_success() && action == "blobs" {
             set(LOCATION, client.target);
         }
-        // A registry leaves it out of a redirect, and its storage does not know it.
+        // Set `Docker-Content-Digest` from the path. When a registry redirects to its storage server, neither response has this header.
         if let Some(digest) = parse_digest(&percent_decode(file_name(client.path)))
             && status.is_success()
             && action != "referrers"
         {
             set(HeaderName::from_static("docker-content-digest"), &digest.to_string());
         }
-        // The answer to a probe has no body, and clients show their users what an error's body says.
+        // Add a message to an error response that has no body, such as the answer to a probe of the origin. Clients show the error body to
+        // their users.
         let message = match status.as_u16() {
             401 | 403 | 404 => "the registry does not have this, or does not let you read it",
             429 => "the registry limits requests; try again later, or log in",
@@ -349,8 +351,9 @@ fn split_registry_host(path: &str) -> Option<(String, String)> {
     (parse_endpoint(rest).is_some() && parse_endpoint(&path).is_some()).then_some((host, path))
 }
 
-/// Decodes the `HOST` part of `_HOST__OWNER`, such as `example_com-5000` to `example.com:5000`. Ollama needs this encoding because its
-/// names allow only one segment, without dots or colons. No OCI name starts with `_`.
+/// Decodes the `HOST` part of a `_HOST__OWNER` path segment, for example `example_com-5000` to `example.com:5000`. Ollama users select a
+/// registry this way, because a model's owner must be a single segment without dots or colons. The form is unambiguous, because no OCI name
+/// starts with `_`.
 fn decode_host(packed: &str) -> String {
     let host = packed.to_ascii_lowercase().replace('_', ".");
     match host.rsplit_once('-') {

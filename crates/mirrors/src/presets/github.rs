@@ -4,7 +4,7 @@ use crate::preset::{About, Place, Preset, Service, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
 
-/// First path segments that are not owner names, because GitHub serves files of any repository under them.
+/// Top-level GitHub paths that must not be parsed as an owner name, because files of any repository can be reached through them.
 const NON_OWNER_SEGMENTS: [&str; 7] =
     ["_codeload", "api", "codeload", "media", "raw", "repos", "repositories"];
 

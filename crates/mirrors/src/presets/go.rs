@@ -1,4 +1,4 @@
-//! Go module proxies, with the checksum database that they pass on. go checks the unpacked files itself.
+//! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
 use crate::preset::{About, Place, Preset, percent_decode};
 use crate::resource::Resource;
 use crate::subject::Subject;
@@ -23,7 +23,8 @@ impl Preset for Go {
     }
 
     fn is_unambiguous(&self, _typed: &str) -> bool {
-        // go always sends the plus sign of `+incompatible`, and needs these 404s offline.
+        // Trust a 404 even if the path contains `+`. The `go` command never percent-encodes the `+` in `+incompatible`, and it needs the
+        // cached 404s to work offline.
         true
     }
 
@@ -40,7 +41,7 @@ impl Preset for Go {
     }
 
     fn alternatives(&self, path: &str, is_offline: bool) -> Vec<String> {
-        // go finds the module of a package by trying each beginning of its path.
+        // The `go` command finds a package's module by trying each prefix of the package's path, so the alternatives are the parent paths.
         let Some((package, document)) = path.split_once("/@") else { return Vec::new() };
         if !is_offline
             || !matches!(document.rsplit(['.', '/']).next(), Some("info" | "list" | "latest"))
@@ -81,9 +82,10 @@ impl Preset for Go {
     }
 }
 
-/// Whether this is a whole version such as `v1.2.3-pre`, and not a branch or a prefix such as `v1.2`, whose meaning changes.
+/// Whether `version` is a complete, immutable version such as `v1.2.3-pre`. False for a branch or a prefix such as `v1.2`, which can
+/// resolve to different content over time.
 fn is_canonical(version: &str) -> bool {
-    // A tag with other build metadata, or with a leading zero, is resolved like a branch.
+    // Reject leading zeros and any build metadata except `+incompatible`. Go resolves such a tag like a branch, so its content can change.
     let version = Some(version.strip_suffix("+incompatible").unwrap_or(version));
     let core = version
         .filter(|version| !version.contains('+'))

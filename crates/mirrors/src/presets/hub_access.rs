@@ -36,7 +36,7 @@ pub(super) fn is_general_endpoint(path: &str) -> bool {
 
 /// Builds a 403 response with the message `why`, in a format that Git, Git LFS or the hub client displays.
 pub(super) fn refusal(path: &str, why: &str) -> Response<String> {
-    // git shows only plain text, and Git LFS the member `message`.
+    // Git, which requests `/info/refs`, displays only plain-text errors. Git LFS displays the JSON field `message`.
     let mut response = if path.ends_with("/info/refs") {
         forbidden("text/plain; charset=utf-8", format!("{why}\n"))
     } else {

@@ -8,9 +8,9 @@ const WRITE_ENDPOINTS: [&str; 7] =
 pub(super) fn invalidated_prefixes(path: &str) -> Vec<String> {
     let segments: Vec<_> = path.split('/').collect();
     match segments[..] {
-        // Only the body names the repository that is created, moved or deleted.
+        // Invalidate the whole mirror, because only the request body says which repository is created, moved or deleted.
         ["api", "repos", ..] | ["api", _, _, _, "duplicate"] => vec![String::new()],
-        // Old repositories have no owner.
+        // Try both `NAME` and `OWNER/NAME`, because old repositories have no owner.
         ["api", kind, ref rest @ ..] => [1, 2]
             .into_iter()
             .filter(|len| rest.get(*len).is_some_and(|action| WRITE_ENDPOINTS.contains(action)))

@@ -68,7 +68,7 @@ impl Preset for HuggingFace {
     }
 
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
-        // `?download=true` only changes how browsers treat the file.
+        // Drop the query from file downloads. `?download=true` changes only how browsers treat the file, not its content.
         Place::from_path(path, query.filter(|_| revision_of_file(path).is_none()))
     }
 
@@ -92,7 +92,7 @@ impl Preset for HuggingFace {
         if path != "api/whoami-v2" {
             return None;
         }
-        // `login` saves the token under this name, and must not replace one of the hub.
+        // The Hugging Face CLI's `login` saves the token under `displayName`. The prefix prevents it from overwriting a saved hub token.
         let token = json!({ "displayName": format!("straightway-{user}"), "role": "read" });
         let auth = json!({ "type": "access_token", "accessToken": token });
         let account =
@@ -110,7 +110,8 @@ impl Preset for HuggingFace {
             return Some(Resource { digest, ..Resource::new(Class::Immutable, Form::Blob) });
         }
         let (may_lack_owner, rest) = parse_api_path(path)?;
-        // Only what describes content: other endpoints hand out tokens or settings, which `credentials_file` must not open to all.
+        // Cache only endpoints that describe repository content. Cacheable requests may use the operator's login from `credentials_file`,
+        // so caching other endpoints would expose tokens or settings to every client.
         let is_listing = match rest[..] {
             [owner, name, "revision" | "tree" | "commits", _, ..] | [owner, name, "refs"] => {
                 is_name(owner) && is_name(name) && !is_token_endpoint(name)
@@ -122,7 +123,8 @@ impl Preset for HuggingFace {
             }
             _ if !may_lack_owner => false,
             [name] => is_name(name),
-            // The same path is an endpoint of a repository that is called `tree`.
+            // Check that `revision` is not an uncacheable endpoint. `a/tree/settings` could also mean the settings of the repository
+            // `a/tree`.
             [name, "revision" | "tree", revision, ..] => {
                 is_name(name) && !is_uncacheable_endpoint(&percent_decode(revision))
             }
@@ -136,7 +138,8 @@ impl Preset for HuggingFace {
         let mut segments = rest.splitn(5, '/');
         let [first, second, third, fourth] = [(); 4].map(|()| segments.next());
         let first = first?;
-        // Only old models and datasets have no owner. What follows their name is an endpoint, which could also be a repository.
+        // Decide whether the path starts with `OWNER/NAME` or `NAME/ENDPOINT`. Only old models and datasets have no owner, but an endpoint
+        // such as `tree` is also a valid repository name.
         let has_owner = match (second.filter(|second| !second.is_empty()), third) {
             _ if first.strip_suffix(".git").is_some() => false,
             (None, _) => false,
@@ -189,7 +192,8 @@ impl Preset for HuggingFace {
     fn is_query(&self, path: &str) -> bool {
         parse_api_path(path).is_some_and(|(may_lack_owner, rest)| match rest[..] {
             [owner, name, "paths-info", _] => is_name(owner) && is_name(name),
-            // The same path is an endpoint of a repository that is called `paths-info`.
+            // Accept only `main` or a commit as the revision, because `a/paths-info/X` could also mean the endpoint `X` of the repository
+            // `a/paths-info`.
             [name, "paths-info", revision] => {
                 may_lack_owner && is_name(name) && (revision == "main" || is_hex(revision, 40))
             }
@@ -234,7 +238,8 @@ impl Preset for HuggingFace {
     }
 
     fn answer(&self, client: &Client<'_>) -> Option<Response<String>> {
-        // Such as Xet's telemetry, which would show the hub a token of the node.
+        // Answer unhandled requests under the node's Xet path, such as telemetry, with 404. Forwarding them would reveal a token issued by
+        // the node to the hub.
         client.path.strip_prefix(XET_FOLDER).filter(|rest| rest.starts_with('/'))?;
         Response::builder().status(StatusCode::NOT_FOUND).body(String::new()).ok()
     }

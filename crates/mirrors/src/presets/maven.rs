@@ -66,7 +66,8 @@ impl Preset for Maven {
     }
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
-        // A path does not tell the metadata of an artifact from that of a group.
+        // The path does not show whether `maven-metadata.xml` belongs to an artifact or a group, so treat its folder as a possible
+        // artifact.
         let path = percent_decode(&place.path);
         let folder = path.rsplit_once('/').filter(|(_, name)| name.starts_with(METADATA));
         folder.and_then(|(folder, _)| coordinates(folder)).into_iter().collect()
@@ -80,7 +81,8 @@ impl Preset for Maven {
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
-        // As a document it is not verified: repositories regenerate it, and its checksum lags behind.
+        // Treat `maven-metadata.xml` as an index, which is not verified against a checksum. Repositories regenerate this file, and its
+        // checksum can lag behind.
         if file_name(path) == METADATA {
             return Some(Resource::index(None));
         }
@@ -90,14 +92,14 @@ impl Preset for Maven {
     }
 
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
-        // The checksum of a file that changes may be that of another version.
+        // Look up `.sha1` files only for releases. If a file can change, its checksum file may describe a different version.
         if !is_released(path)
             || path.rsplit('.').next().is_some_and(|end| SIDECAR_EXTENSIONS.contains(&end))
         {
             return Vec::new();
         }
         let search = search_document(|bytes, _| {
-            // The name of the file may stand before or after the digits.
+            // Try every word, because a `.sha1` file may have the file name before or after the digest.
             let mut words = std::str::from_utf8(bytes).ok()?.split_whitespace();
             let digest = words.find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word));
             Some(Entry::new(None, digest))
@@ -136,7 +138,8 @@ impl Preset for Maven {
         let name = file_name(path);
         vec![match name {
             _ if name.starts_with(METADATA) => folder.to_owned(),
-            // The repository may list a new version in the metadata of its artifact by itself.
+            // Invalidate the artifact's whole folder, because the repository may automatically add an uploaded version to the artifact's
+            // `maven-metadata.xml`.
             _ if name.is_empty() || name.contains('.') => {
                 parent(folder.trim_end_matches('/')).to_owned()
             }

@@ -49,14 +49,16 @@ impl Preset for Npm {
     }
 
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
-        // `npm deprecate` and the like send this document back, so it must be current and not rewritten. The empty path is passed on.
+        // Bypass the cache for `?write=true` by using the empty path, which is never cached. Commands such as `npm deprecate` upload the
+        // document again, so it must be current and not rewritten.
         let is_for_change =
             query.is_some_and(|query| query.split('&').any(|parameter| parameter == "write=true"));
         Place::from_path(if is_for_change { "" } else { path }, query)
     }
 
     fn other_repositories(&self, place: &Place) -> Vec<String> {
-        // A registry finds the package at the beginning of the path, and the subject of a tarball is at its end.
+        // Also check the package at the start of the path, which is where a registry looks. `subject` reads a tarball's package from the
+        // end of the path, so the two may differ.
         let path = percent_decode(&place.path);
         let first = Some(package_of(&path)).filter(|name| place.host.is_none() && is_package(name));
         first.map(str::to_owned).into_iter().collect()
@@ -91,7 +93,7 @@ impl Preset for Npm {
             return Some(Resource::package());
         }
         let segments = path.split('/').count() - usize::from(path.starts_with('@'));
-        // No package begins like CouchDB's `_session` and `_users`.
+        // Exclude CouchDB endpoints such as `_session` and `_users`. No package name starts with an underscore.
         let is_document = matches!(segments, 1 | 2)
             && !path.starts_with(['_', '.'])
             && path.split('/').all(|segment| !matches!(segment, "" | "-"));
@@ -132,7 +134,7 @@ impl Preset for Npm {
     }
 
     fn other_form(&self, form: &str) -> Option<&'static str> {
-        // The short form lacks only what an installation does not need.
+        // Each format can replace the other, because the abbreviated metadata has everything that an installation needs.
         match form {
             ACCEPT_ABBREVIATED => Some(ACCEPT_FULL),
             ACCEPT_FULL => Some(ACCEPT_ABBREVIATED),
@@ -154,7 +156,7 @@ impl Preset for Npm {
                 resource: document_resource(ACCEPT_FULL),
                 search: in_version,
             },
-            // Some registries have no document for a version.
+            // Fall back to the whole package's metadata, because some registries have no per-version document.
             Lookup {
                 path: package,
                 resource: document_resource(ACCEPT_ABBREVIATED),
@@ -185,7 +187,7 @@ impl Preset for Npm {
 
     fn changed_by(&self, path: &str) -> Vec<String> {
         let path = percent_decode(path);
-        // The other endpoints below `-/` are logins and queries, such as that of `npm audit`.
+        // Under `-/`, only `-/package/` can change a package. The other endpoints handle logins and read-only queries such as `npm audit`.
         let named = Some(path.strip_prefix("-/package/").unwrap_or(&path));
         let named = named.filter(|named| !named.starts_with(['-', '_']));
         named.map(|named| package_of(named).to_owned()).into_iter().collect()
@@ -250,7 +252,7 @@ fn parse_tarball_path(path: &str) -> Option<(String, String)> {
         Some(scope) if scope.starts_with('@') => format!("{scope}/{bare}"),
         _ => bare.to_owned(),
     };
-    // Both become part of a path.
+    // Allow only safe characters, because the name and version are used to build request paths.
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@/-_.+~!*'()".contains(&byte);
     (version.starts_with(|first: char| first.is_ascii_digit())
         && name.bytes().chain(version.bytes()).all(is_plain))

@@ -23,7 +23,8 @@ const ARCHIVE_EXTENSIONS: [&str; 7] =
     [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
 /// The suffix appended to an archive's file name to get its metadata file (PEP 658).
 const METADATA_SUFFIX: &str = ".metadata";
-/// The group name (see [`PathTies`]) for `--find-links` pages, which may link to files of any project.
+/// The [`PathTies`] group name for pip's `--find-links` pages. A group associates index pages with the files that they may list. Every file
+/// is in this group, because these pages may link to any project.
 const ANY_PROJECT: &str = "";
 
 #[derive(Debug)]
@@ -44,7 +45,7 @@ impl Preset for PyPi {
     }
 
     fn client_setting(&self, url: &str) -> String {
-        // pip ignores an index without TLS on another machine unless it is trusted.
+        // pip ignores a remote index over plain HTTP unless its host is in `PIP_TRUSTED_HOST`.
         let plain = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());
         let plain = plain.and_then(|authority| authority.rsplit('@').next());
         let remote = plain.filter(|host| !host.starts_with("127.") && !host.starts_with("[::1]"));
@@ -90,12 +91,12 @@ impl Preset for PyPi {
             [""] | [_, ""] | [.., "simple" | "+simple", _] | [.., "simple" | "+simple", _, ""] => {
                 Some(page_resource(upstream_accept(accept)))
             }
-            // The clients of this API do not resolve links.
+            // Rewrite links to absolute URLs, because clients of the JSON API do not resolve relative links.
             ["pypi", _, "json"] | ["pypi", _, _, "json"] => Some(Resource {
                 accept: "application/json",
                 ..Resource::index(Some(Rewrite::Urls("url")))
             }),
-            // An index in any folder, or a page for `--find-links`.
+            // Assume that any other folder or HTML file is an index page or a page for pip's `--find-links`.
             [.., name] if name.is_empty() || is_link_page(name) => {
                 Some(Resource { is_guessed: true, ..page_resource(upstream_accept(accept)) })
             }
@@ -116,7 +117,7 @@ impl Preset for PyPi {
         }
         let project = |name| normalize_name(name).map(Subject::for_repository);
         let mut segments: Vec<_> = path.split('/').collect();
-        // A static server has the page of a folder under these names too.
+        // Treat `FOLDER/index.html` as `FOLDER/`, because a static file server returns the same page for both.
         if let Some(last @ &mut ("index.html" | "index.htm")) = segments.last_mut() {
             *last = "";
         }
@@ -159,7 +160,7 @@ impl Preset for PyPi {
 
     fn lookups(&self, path: &str, wanted: &str) -> Vec<Lookup> {
         let projects = candidate_projects(&percent_decode(file_name(path)));
-        // Some indexes have their pages at the top.
+        // Try `PROJECT/` after `simple/PROJECT/`, because some indexes serve project pages at their root.
         let pages = ["simple/", ""]
             .into_iter()
             .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
@@ -180,7 +181,8 @@ impl Preset for PyPi {
     }
 
     fn is_unambiguous(&self, typed: &str) -> bool {
-        // A static index has only the normal name.
+        // A static index serves a project only under its normalized name, so a 404 for another spelling does not prove that the project is
+        // missing.
         !file_name(typed).contains('+') && self.identity(typed).is_none()
     }
 
@@ -196,7 +198,7 @@ impl Preset for PyPi {
             return (name != "json").then(|| PathTies::index(family(path)));
         }
         let mut belongs_to = candidate_projects(&percent_decode(name));
-        // The listing of a folder is a page for `--find-links` too.
+        // Also associate the file with its folder, because a directory listing can serve as a page for pip's `--find-links`.
         belongs_to.extend([family(parent(path)), ANY_PROJECT.to_owned()]);
         Some(PathTies { belongs_to, ..PathTies::default() })
     }
@@ -256,7 +258,8 @@ fn parse_archive_name(file: &str) -> Option<(String, &str)> {
         let is_version =
             |at: &usize| stem[at + 1..].starts_with(|character: char| character.is_ascii_digit());
         let dashes = || stem.match_indices('-').map(|(at, _)| at).filter(is_version);
-        // A dot tells the version from a name such as `a-2to3`, and from the number of a build.
+        // Prefer the first numeric part that contains a dot. The dot distinguishes a version from part of a name (`a-2to3`) and from a
+        // build number.
         let has_dot =
             |at: &usize| stem[at + 1..].split('-').next().is_some_and(|part| part.contains('.'));
         let at = dashes().find(has_dot).or_else(|| dashes().next_back())?;
@@ -271,7 +274,7 @@ fn normalize_name(name: &str) -> Option<String> {
     (is_plain && !words.is_empty()).then(|| words.join("-").to_ascii_lowercase())
 }
 
-/// Finds the link to a file in a rewritten page.
+/// Finds a file's link and digest in a project page whose links have already been rewritten to point to the node.
 struct InPage {
     wanted: WantedFile,
     /// The JSON or HTML scanner, chosen by the page's first non-whitespace byte. `None` until that byte arrives.
@@ -325,7 +328,8 @@ impl WantedFile {
     }
 
     fn find_in_element(&self, element: &[u8]) -> Option<Entry> {
-        // No spelling escapes this end of the name, and most elements need not be parsed.
+        // Skip most elements without parsing them, by first searching for the end of the file name. Use only the trailing characters that
+        // are never escaped in URLs or JSON.
         let is_plain =
             |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
         memchr::memmem::find(

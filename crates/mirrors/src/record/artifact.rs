@@ -9,7 +9,7 @@ use crate::digest::Digest;
 use crate::entry::{MAX_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::kind::RecordKind;
 
-/// Maximum number of aliases per model.
+/// Maximum number of aliases (other names at the hub) recorded for one model.
 pub(crate) const MAX_ALIASES: usize = 16;
 
 /// The metadata of one version of a model, image or package. For models and packages, bundles store its JSON as the OCI config blob.
@@ -63,7 +63,8 @@ pub struct ArtifactRecord {
     /// For an image: the OCI referrers (manifests with a `subject` field), keyed by digest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub referrers: BTreeMap<String, Referrer>,
-    /// For a package in a bundle: the digests of the lock files that need it. An import keeps the package separately for each lock file.
+    /// For a package in a bundle: the digests of the lock files that need the package. An import protects the package from eviction
+    /// separately for each lock file.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locks: BTreeSet<String>,
 }
@@ -225,13 +226,15 @@ impl ArtifactRecord {
                 file.attributes = file.attributes.take().or_else(|| same.attributes.clone());
             }
         }
-        // A registry may have replaced the tarball, with its scripts and dependencies.
+        // Inherit npm's version metadata only if the tarball's digest is unchanged. If the registry has replaced the tarball, the old
+        // scripts and dependencies may be wrong.
         let has_same_bytes = self.files.first().map(|file| &file.digest)
             == earlier.files.first().map(|file| &file.digest);
         let inherited = earlier.document.as_ref().filter(|_| has_same_bytes);
         self.document = match (self.document.take(), inherited) {
             (Some(later), Some(earlier)) if later != *earlier => {
-                // A short document lacks most fields. Only this one can vanish from a published version.
+                // Start from the earlier fields, because the later document may be npm's abbreviated form, which lacks most of them. Do not
+                // inherit `deprecated`, the only field that can be removed from a published version.
                 let mut fields = earlier.fields();
                 fields.remove("deprecated");
                 fields.extend(later.fields());
@@ -239,7 +242,7 @@ impl ArtifactRecord {
             }
             (later, earlier) => later.or_else(|| earlier.cloned()),
         };
-        // A description that was made from a card has no `id`, and does not replace that of the hub.
+        // Prefer the hub's description, which has an `id` field, to one generated from the model card, which has none.
         let has_id = |record: &Self| fields_of(record.description.as_ref()).contains_key("id");
         if self.description.is_none() || has_id(earlier) && !has_id(self) {
             self.description.clone_from(&earlier.description);

@@ -51,7 +51,7 @@ pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError
         None | Some(Value::Null) => return Ok(None),
         Some(_) => return Err(CardError::Shape),
     };
-    // The hub's client fails unless this is a list of words.
+    // Convert `tags` to a list of strings, because the Hugging Face client fails on any other type.
     if let Some(tags) = card.get_mut("tags") {
         *tags = to_strings(tags).into();
     }

@@ -1,4 +1,4 @@
-//! The repositories of a model hub.
+//! The artifact record rules for Hugging Face repositories, and the API responses generated from those records.
 use std::collections::BTreeSet;
 
 use http::Response;
@@ -71,7 +71,7 @@ impl KindRules for ModelRules {
         earlier: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord> {
         model.files = files.into_iter().map(|(_, file)| file).collect();
-        // A stranger may hold the name of an own model at the hub.
+        // Ignore the hub's metadata for a model imported from a local folder. An unrelated repository on the hub may have the same name.
         if !model.is_own {
             add_entries(&mut model, pages);
         }
@@ -88,7 +88,7 @@ impl KindRules for ModelRules {
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String> {
         let mut paths = HubRepository::named(repository).pointer_paths(&encode_segment(tag));
         paths.retain(|path| !path.ends_with("/refs"));
-        // `HEAD` is recorded as a separate tag.
+        // Leave `/revision/HEAD` out of the paths for `main`, because `HEAD` is recorded as a separate tag.
         paths.retain(|path| tag == HubRequest::HEAD || !path.ends_with("/revision/HEAD"));
         paths
     }
@@ -98,8 +98,8 @@ impl KindRules for ModelRules {
     }
 }
 
-/// Builds the hub API response to `request` from the recorded `model`, treating the requested revision as the model's commit. Files larger
-/// than `xet_from` bytes are listed with a Xet hash.
+/// Builds the hub API response to `request` from the recorded `model`, assuming that the requested revision points to the model's commit.
+/// Files larger than `xet_from` bytes are offered over Xet, the hub's protocol for large files.
 pub fn hub_answer(
     model: &ArtifactRecord,
     request: &HubRequest,

@@ -12,7 +12,8 @@ use crate::presets::named;
 
 /// Maximum total size in bytes of a commit's recorded listing entries. This is enough for the Xet hashes of 50,000 files.
 const MAX_LIST_BYTES: usize = 4 << 20;
-/// The fields of a `siblings` entry that can be derived from the file listing, and so need not be recorded.
+/// The fields that need not be recorded from `siblings`, the file list in the hub's repository metadata, because the commit's file listing
+/// has the same information.
 const DERIVED_FIELDS: [&str; 3] = ["blobId", "lfs", "size"];
 
 #[derive(Deserialize)]
@@ -48,7 +49,8 @@ pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
 pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)]) {
     let mut pages: Vec<_> =
         pages.iter().filter(|(_, page)| page.len() <= ListSearch::MAX_PAGE_BYTES).collect();
-    // The last one wins, and the document of a branch may be that of an earlier commit.
+    // Sort the pages that were requested by commit hash last, so that their fields override the others. A page that was requested by branch
+    // name may describe an earlier commit.
     pages.sort_by_key(|(path, _)| path.contains(&model.version));
     let mut description = JsonFields::new();
     let mut lists = Vec::new();

@@ -1,4 +1,4 @@
-//! Images, with their signatures and referrers, and the lists of a registry.
+//! The artifact record rules for OCI images, and the registry responses that list tags and referrers.
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::Response;
@@ -27,7 +27,7 @@ impl KindRules for ImageRules {
     }
 
     fn is_tag(&self, tag: &str) -> bool {
-        // An underscore may stand wherever a letter may.
+        // A tag may have an underscore anywhere, even at the start, so validate underscores as if they were letters.
         is_word(&tag.replace('_', "a"), ".-")
     }
 

@@ -5,7 +5,7 @@
 //!                                                                 |
 //!                                                            StoredRecord --> PackagePage, lists, tags and referrers
 //! ```
-//! A kind is one file that implements [`KindRules`], and a variant of [`RecordKind`].
+//! To add an artifact kind, implement [`KindRules`] in a new file and add a variant to [`RecordKind`].
 mod artifact;
 mod card;
 mod hub;

@@ -19,7 +19,8 @@ pub(super) fn encode_segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT_ENCODE_SET).to_string()
 }
 
-/// Whether this is a valid folder path on the origin, rather than on another host.
+/// Whether `folder` is empty or a safe relative path that ends with a slash. The prefix `-/` is rejected, because it would select a host
+/// other than the mirror's origin.
 pub(super) fn is_folder(folder: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~".contains(&byte);
     folder.is_empty()

@@ -1,4 +1,4 @@
-//! The versions of an npm package, and its document.
+//! Records npm package versions, and builds the registry's package document from those records.
 use std::collections::BTreeMap;
 
 use data_encoding::{BASE64, HEXLOWER};
@@ -15,8 +15,8 @@ use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEn
 use crate::preset::{Place, file_name, percent_decode};
 use crate::presets::named;
 
-/// Maximum size of a `readme` field that is recorded. Larger readmes would dominate the ledger's size, and the tarball contains them
-/// anyway.
+/// Maximum size in bytes of a `readme` field that is copied into a version's record. Larger readmes are dropped, because they would
+/// dominate the size of the stored records, and the tarball contains them anyway.
 const MAX_README_BYTES: usize = 4 << 10;
 
 pub(super) struct NpmRules;
@@ -106,7 +106,8 @@ impl KindRules for NpmRules {
         }
         file.name = tarball_name(&version);
         version.add_at(file, path.split('?').next().unwrap_or_default());
-        // Only the full form has the times, and only the short one says whether there is a script.
+        // Merge all cached forms of the package document. Only the full form has publication times, and only the abbreviated form has
+        // `hasInstallScript`.
         let mut entry: Option<JsonFields> = None;
         let mut description = JsonFields::new();
         for (_, page) in pages {
@@ -114,7 +115,8 @@ impl KindRules for NpmRules {
             let Some(Value::Object(listed)) =
                 package.versions.remove(&version.version).map(Value::from)
             else {
-                // The document of this version alone.
+                // The page does not list this version under `versions`, but it may be a single-version document with the fields at the top
+                // level.
                 if package.others.get("version").is_some_and(|number| *number == version.version) {
                     entry.get_or_insert_default().extend(package.others);
                 }
@@ -133,7 +135,7 @@ impl KindRules for NpmRules {
             }
             let time = package.time.get(&version.version).and_then(Value::as_str);
             version.time = time.map(str::to_owned).or(version.time.take());
-            // The service may have rolled a tag back.
+            // Drop each dist-tag that the registry has since moved back to an older version.
             version.tags.retain(|tag| {
                 package
                     .tags
@@ -246,7 +248,7 @@ impl PackagePage for PackageDocument {
 
     fn write(&self, _accept: &str) -> Option<Response<String>> {
         let mut tags = self.tags.clone();
-        // Without it, `npm install NAME` finds no version.
+        // Add a `latest` tag if there is none, because `npm install NAME` needs it to choose a version.
         if let Some(newest) = self.versions.keys().max_by_key(|number| {
             (prerelease_label(number).next().is_none(), version_sort_key(number))
         }) {
@@ -370,7 +372,8 @@ fn to_document_entry(version: &ArtifactRecord, file: &RecordedFile, link: String
     let mut entry = fields_of(version.document.as_ref());
     let mut dist = take_object(&mut entry, "dist");
     let actual = integrity(file);
-    // The signatures cover the text of `integrity`, so it stays unless the registry has replaced the tarball.
+    // Preserve the recorded `integrity` string, because the registry's signatures cover its exact text. If its SHA-512 differs, the
+    // registry has replaced the tarball, so discard all of `dist`.
     let stated = dist.get("integrity").and_then(Value::as_str);
     if stated.is_some_and(|stated| stated.contains("sha512-") && !stated.contains(&actual)) {
         dist.clear();

@@ -18,7 +18,7 @@ pub struct StoredPage {
     pub is_anonymous: bool,
 }
 
-/// Groups the cached pages that describe the same thing, and whose content would therefore be merged.
+/// What a cached page describes. Pages with the same topic are alternative sources for the same part of an artifact record.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     ModelDescription,
@@ -54,9 +54,10 @@ impl StoredPage {
     fn describes(&self, topic: &Topic, version: &str, files: &[(String, RecordedFile)]) -> bool {
         let text = String::from_utf8_lossy(&self.bytes);
         match topic {
-            // A model can be downloaded without a description, so that of a login never stands in for an anonymous one.
+            // Always accept a public description, even of another commit, so that one fetched with credentials never replaces it. The model
+            // can still be downloaded if this leaves it without a description.
             Topic::ModelDescription => self.is_anonymous || text.contains(version),
-            // A gated model hides its digests.
+            // The public listing of a gated model is unusable, because its digests are masked with asterisks.
             Topic::ModelList => !text.contains("\"********"),
             Topic::NpmVersion => {
                 text.contains("\"dist\"") && text.contains(&format!("\"{version}\""))
@@ -66,8 +67,9 @@ impl StoredPage {
     }
 }
 
-/// Selects the cached pages from which to build a version's record, as `(path, body)`. Among alternatives, prefers pages that describe the
-/// version, then public pages. Of private alternatives, only one is used.
+/// Selects the cached pages from which to build a version's record, and returns them as `(path, body)`. If several pages cover the same
+/// topic, those that describe this version are preferred, and then public ones. Pages fetched with credentials are not merged, so only one
+/// copy is used.
 pub fn choose_pages(
     record: &ArtifactRecord,
     files: &[(String, RecordedFile)],
@@ -89,7 +91,8 @@ pub fn choose_pages(
         if best.is_some_and(|(_, is_anonymous)| is_anonymous) {
             chosen.extend(pages);
         } else if topic == Topic::ModelList {
-            // The pages of the node's usual list have no file in common.
+            // Take one copy of each page of the commit's standard listing (`expand=false`). These pages do not overlap, so no file's entry
+            // combines several private responses.
             let usual = pages.filter(|page| {
                 page.path.contains(&record.version) && page.path.contains("expand=false")
             });

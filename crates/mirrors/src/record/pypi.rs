@@ -21,7 +21,7 @@ const MAIN_INDEX: &str = "simple/";
 
 pub(super) struct PypiRules;
 
-/// The page of a project in one index.
+/// A Python project's page in one package index. It links to the project's files.
 struct ProjectPage {
     project: String,
     index: String,
@@ -63,7 +63,8 @@ impl KindRules for PypiRules {
         let ties = named("pypi")
             .and_then(|preset| preset.ties(&release.path_of(file)))
             .unwrap_or_default();
-        // The last two families are those of the folder, and of all projects.
+        // `belongs_to` lists the projects that the file may belong to, followed by two entries that are not projects: the file's folder and
+        // a catch-all. Drop those two.
         let projects = &ties.belongs_to[..ties.belongs_to.len().saturating_sub(2)];
         file.digest.algorithm() == Algorithm::Sha256
             && projects.contains(&release.repository)
@@ -95,7 +96,7 @@ impl KindRules for PypiRules {
             }
         }
         let mut records = BTreeMap::new();
-        // Clients read the metadata of a wheel from the wheel itself if the page offers none.
+        // Do not record `.metadata` files. If the page does not offer one, clients read the metadata from the wheel itself.
         for (path, mut file) in
             files.into_iter().filter(|entry| !entry.1.name.ends_with(".metadata"))
         {
@@ -128,7 +129,8 @@ impl KindRules for PypiRules {
                 }
             }
             if listed.is_empty() {
-                // A file that its page has dropped most likely lies below its index.
+                // No cached page or earlier record lists this file, so guess its package index: the only known index, or else the deepest
+                // one whose folder contains the file.
                 let above =
                     indexes.keys().filter(|index| indexes.len() == 1 || path.starts_with(*index));
                 listed.insert(above.max().map_or(MAIN_INDEX, String::as_str), file);
@@ -194,7 +196,7 @@ fn folder_of(path: &str) -> Option<String> {
 impl ProjectPage {
     fn from_path(project: &str, path: &str) -> Option<Self> {
         let folder = without_query(path).trim_end_matches("index.html").strip_suffix('/')?;
-        // That is devpi's name for it, which clients of the mirror do not use.
+        // Treat devpi's `+simple/` as the main index, which the mirror's clients know as `simple/`.
         let index = Some(parent(folder))
             .filter(|other_index| *other_index != "+simple/")
             .unwrap_or(MAIN_INDEX);
@@ -237,7 +239,7 @@ impl ProjectPage {
         others.retain(|name, _| name != "files" && name != "versions");
         others.entry("name").or_insert(json!(self.project));
         if let Value::Object(meta) = others.entry("meta").or_insert(json!({})) {
-            // Version 1.1 promises the size of each file.
+            // API version 1.1 requires a size for every file, so declare 1.0 if any size is missing.
             meta.entry("api-version").or_insert(json!(if has_sizes { "1.1" } else { "1.0" }));
         }
         let version =

@@ -68,8 +68,8 @@ impl PageLink {
         Self { filename: file.name.clone(), url, json: Some(json.into_iter().collect()), html }
     }
 
-    /// Copies the link's fields, except the URL, into `file`. The separate `.metadata` file is not recorded, so clients read the metadata
-    /// from the wheel.
+    /// Copies the link's fields, except the URL, into `file`. Fields that advertise a separate `.metadata` file are dropped, because that
+    /// file is not recorded. Clients then read the metadata from the wheel.
     pub(super) fn write_to_record(&self, file: &mut RecordedFile) {
         let mut json = self.json();
         file.requires_python = string_field(&json, "requires-python").map(str::to_owned);
@@ -199,7 +199,7 @@ fn attributes_to_json(attributes: &JsonFields) -> JsonFields {
         }
         let name = name.strip_prefix("data-")?;
         Some(match name {
-            // Some clients fail on the earlier name in JSON.
+            // Always use the name `core-metadata` in JSON, because some clients fail on the older `dist-info-metadata`.
             _ if METADATA_ATTRIBUTES.contains(&name) => {
                 (METADATA_ATTRIBUTES[0].to_owned(), hashes(text).unwrap_or(json!(text != "false")))
             }

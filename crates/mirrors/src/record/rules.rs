@@ -6,7 +6,7 @@ use crate::digest::Algorithm;
 
 /// The rules for the names, paths and metadata documents of one artifact kind. All paths are percent-encoded and relative to the mirror.
 ///
-/// No method has a default, so that a new kind must decide on each.
+/// No method has a default implementation, so every new artifact kind must define each rule explicitly.
 pub trait KindRules: Sync {
     /// Whether this repository name is valid in a bundle.
     fn is_repository(&self, name: &str) -> bool;
@@ -26,8 +26,9 @@ pub trait KindRules: Sync {
     /// Returns the mirror-relative path at which an import stores `file`.
     fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
 
-    /// Returns the service-specific headers for the cache entry that maps a file's path to its blob. Returns `None` if this kind has no
-    /// such entries, so that storing a file makes it available to all clients.
+    /// Returns the response headers to store in a file's *name*: the cache entry that maps the file's URL to content stored by digest.
+    /// Returns `None` if this artifact kind stores files directly under their URLs, where all clients can fetch them as soon as they are
+    /// stored.
     fn name_fields(
         &self,
         record: &ArtifactRecord,
@@ -40,8 +41,9 @@ pub trait KindRules: Sync {
     /// Returns the API paths that clients request to resolve the branch or tag `tag` to a version.
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
-    /// Builds the records for a cached version, one per package index that lists any of its `files`. `files` and the cached `pages` are
-    /// paired with their paths. The `earlier` records supply details that the pages no longer contain.
+    /// Completes `record` with a cached version's `files` and the metadata in its cached index `pages`. Each file and page is paired with
+    /// its path. `earlier` records of the version supply details that the pages no longer contain. A package gets one record per package
+    /// index that lists any of the files.
     fn describe(
         &self,
         record: ArtifactRecord,

@@ -5,15 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use super::artifact::ArtifactRecord;
 
-/// The node's metadata for one artifact version on one mirror. Whether the files are present, and who may read them, must be looked up in
-/// the cache.
+/// The node's metadata for one artifact version on one mirror. It does not say whether the files are present or who may read them. Only the
+/// cache knows that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredRecord {
     /// The version's metadata. Its tags and signature tags are stored separately, in [`Self::tags`].
     pub artifact: ArtifactRecord,
     /// The prefix of the mirror's cache keys.
     pub root: String,
-    /// Why the node has this record. Later commands can only raise the reason, in the order `Kept < Chosen < Imported`.
+    /// Why the node has this record. A later command can change it only to a higher value, in the order `Kept < Chosen < Imported`.
     pub reason: RecordReason,
     /// Whether the version is kept, which protects its files from eviction.
     pub is_kept: bool,
@@ -27,7 +27,7 @@ pub struct StoredRecord {
 pub enum RecordReason {
     /// The version is kept (protected from eviction). The record is removed when the version is no longer kept.
     Kept,
-    /// A selection of the version's files was prefetched by `warm`. The record remains while any of these files is cached.
+    /// The `warm` command prefetched selected files of the version. The record remains while any of these files is cached.
     Chosen,
     /// The version was imported. The record remains while any of its files is cached, and is visible to all clients that may read the
     /// mirror.

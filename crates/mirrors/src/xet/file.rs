@@ -11,8 +11,8 @@ use crate::preset::{Client, header, is_hex};
 
 /// The length in bytes above which a file needs Xet. The Python client refuses to fetch a longer file without Xet.
 pub const XET_FROM: u64 = 50_000_000_000;
-/// Renames the `xetHash` fields in a file listing, so that clients use plain HTTP downloads. A client that sees the field uses the Xet
-/// protocol without first sending the `HEAD` request through which the node could disable Xet.
+/// Renames the `xetHash` fields in a file listing, so that clients download over plain HTTP instead of the Xet protocol. The node normally
+/// disables Xet in its response to a file's `HEAD` request, but a client that sees `xetHash` skips that request.
 pub const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
 const XET_HASH_HEADER: &str = "x-xet-hash";
 

@@ -33,7 +33,7 @@ impl<'a> XetRequest<'a> {
     pub fn of(path: &'a str, query: Option<&'a str>) -> Option<Self> {
         if let Some(rest) = path.strip_prefix(XET_FOLDER) {
             return match rest.rsplit_once('/')? {
-                // Clients before hf_xet 1.3 name no version.
+                // Clients older than `hf_xet` 1.3 omit the `/v1` prefix.
                 ("/v1/reconstructions" | "/reconstructions" | "/reconstruction", hash)
                     if is_hex(hash, 64) =>
                 {

@@ -1,4 +1,4 @@
-//! URLs with Signature Version 2, which boto3 makes by default for us-east-1 and other old regions.
+//! Verifies presigned URLs that use AWS Signature Version 2, which is boto3's default for us-east-1 and other old regions.
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
@@ -47,7 +47,7 @@ impl SignatureV2 {
 }
 
 fn string_to_sign(request: &Parts, query: &Query) -> String {
-    // botocore moves the signed headers into the query.
+    // Look for each signed header in the query first, because botocore moves them there when it presigns a URL.
     let field = |name: &str| {
         let in_query = query.value(name).map(String::from);
         in_query.or_else(|| join_header_values(&request.headers, name)).unwrap_or_default()
@@ -65,7 +65,7 @@ fn string_to_sign(request: &Parts, query: &Query) -> String {
     }
     let path = request.uri.path();
     text.push_str(path);
-    // A bucket is signed with a slash behind it.
+    // Clients sign the path `/BUCKET` as `/BUCKET/`.
     if path.len() > 1 && path.rfind('/') == Some(0) {
         text.push('/');
     }

@@ -1,6 +1,7 @@
 //! Signature Version 4. reqsign makes the canonical request, and ring computes and compares the HMACs.
 //!
-//! reqsign's signer cannot verify, because it reads the clock and chooses the signed headers itself.
+//! The signer in `reqsign` cannot be used to verify a request, because it uses the current time and its own choice of headers instead of
+//! the client's.
 use data_encoding::HEXLOWER;
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
@@ -93,7 +94,7 @@ impl SignatureV4 {
     ) -> Option<Self> {
         let (rest, region) = part("Credential")?.strip_suffix(SCOPE_END)?.rsplit_once('/')?;
         let (key_id, date) = rest.rsplit_once('/')?;
-        // The rest of a longer list has a semicolon, and so is no name.
+        // A list with too many names is rejected: its last piece still contains a semicolon, and so fails to parse as a header name.
         let names = part("SignedHeaders")?.splitn(MAX_SIGNED_HEADERS, ';');
         let signed_headers: Vec<HeaderName> =
             names.map(|name| name.parse().ok()).collect::<Option<_>>()?;
@@ -123,7 +124,7 @@ impl SignatureV4 {
         let signed_pairs = query.pairs().filter(|(name, _)| *name != SIGNATURE_PARAMETER);
         let signed = SigningRequest {
             method: request.method.clone(),
-            // These two are no part of a canonical request.
+            // The scheme and authority are placeholders, because the canonical request does not include them.
             scheme: Scheme::HTTP,
             authority: Authority::from_static("localhost"),
             path: request.uri.path().to_owned(),
@@ -131,7 +132,8 @@ impl SignatureV4 {
             headers,
         };
         let text = canonical_request_string(&signed, &canonicalize_query(&signed, &[])).ok()?;
-        // reqsign knows the payload's hash, which is the last line, only from a signed header.
+        // Replace the last line, which is the payload hash. `reqsign` can take that hash only from a signed header, which the request may
+        // not have.
         let (head, _) = text.rsplit_once('\n')?;
         Some(format!("{head}\n{}", self.payload_hash))
     }

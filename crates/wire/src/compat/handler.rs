@@ -44,10 +44,10 @@ impl RaftProtocolHandler {
 /// | `Request` | none, because this handler has no service | a failed `RpcResponse` |
 /// | `Response`, `Hello` | none | none |
 ///
-/// The entries of a Raft message are slices of an owned payload. A borrowed one is copied once.
+/// If the payload is owned, the decoded Raft log entries share its buffer without copying. A borrowed payload is copied once.
 ///
-/// The sender is the member that the message names, and the channel has no limit. So use this only with trusted peers, and
-/// [`validate`](crate::raft::validate) each message before Raft steps it.
+/// The message's `from` field is not authenticated, and the channel is unbounded. Use this function only with trusted peers, and
+/// [`validate`](crate::raft::validate) each message before passing it to Raft.
 ///
 /// This is not cancel safe, because a part of the answer may have been written.
 ///

@@ -1,8 +1,8 @@
-//! The API in the shapes of its design document, *Zero-Copy Message Handling Optimizations*.
+//! A compatibility API with the types and functions from the design document *Zero-Copy Message Handling Optimizations*.
 //!
-//! Here, messages and calls are values that own or borrow their parts, and each function reads, writes or handles one of them with
-//! the default settings. The rest of the crate uses none of this. It works on a [`Frame`](crate::Frame), on views into its bytes,
-//! and on [`Segments`](crate::Segments). Both write the same bytes, so the two ends of a connection may differ.
+//! In this module, messages and RPC calls are values that own or borrow their data. Each function reads, writes or handles one of them with
+//! the default settings. The rest of the crate does not use this module, and works with [`Frame`](crate::Frame), views into its bytes, and
+//! [`Segments`](crate::Segments). Both APIs use the same wire format, so each end of a connection can use either.
 //!
 //! ```
 //! use straightway_wire::compat::raft_utils::create_raft_rpc_request;
