@@ -85,6 +85,9 @@ pub enum Command {
         /// The current route addresses of the mirrors that the added items belong to.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         addresses: Vec<(MirrorId, Address)>,
+        /// The items and holds that the command may renew, but must not restore. It is rejected if one of them is gone.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        preconditions: Vec<Precondition>,
     },
     /// Releases holds, so that their files can be evicted again. Used for `--keep 0`.
     Release(Vec<HoldSelector>),
@@ -139,6 +142,16 @@ pub struct Addition {
     /// their mirror was known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<ItemId>,
+}
+
+/// An item or hold that must exist when a [`Command::Add`] is applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Precondition {
+    /// The ledger has this item.
+    Item(ItemId),
+    /// The given owner has a hold on the given item.
+    Hold(ItemId, Owner),
 }
 
 /// A request to protect an item from eviction, starting at the time of the change.

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::catalog::Catalog;
-use crate::change::{Action, Change, Command, Expiry};
+use crate::change::{Action, Change, Command, Expiry, Precondition};
 use crate::commands::{self, PruneObstacle};
 use crate::effects::Effects;
 use crate::error::LedgerError;
@@ -59,6 +59,14 @@ impl Ledger {
             }
             Action::Branch(_) | Action::EndLease(_) => Ok(()),
         }
+    }
+
+    /// Checks the preconditions of a [`Command::Add`] whose additions are not known yet.
+    ///
+    /// # Errors
+    /// [`LedgerError::Gone`] for the first one that is not met.
+    pub fn check_preconditions(&self, preconditions: &[Precondition]) -> Result<(), LedgerError> {
+        commands::check_preconditions(&self.catalog, preconditions)
     }
 
     /// Applies the next change. Except for a merge, the cost depends on the affected items rather than on the size of the ledger.

@@ -30,7 +30,8 @@ mod state;
 mod stream;
 
 pub use change::{
-    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Note, Removal, Stamp,
+    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Note, Precondition,
+    Removal, Stamp,
 };
 pub use commands::PruneObstacle;
 pub use effects::Effects;

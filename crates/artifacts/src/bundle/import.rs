@@ -9,6 +9,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use serde::Serialize;
+use straightway_ledger::Precondition;
 use straightway_mirrors::bundle::{
     BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, EntryName, ImportMode,
     ReusedBlob,
@@ -23,7 +24,6 @@ use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
 use super::destination::{ImportDestination, place_bodies};
-use super::relisted::RelistedVersions;
 use super::reuse::{
     ReuseSource, SitedRecord, find_sources, image_name, missing_files_error, needed_sources,
     site_for,
@@ -95,7 +95,8 @@ pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<SitedRecord>,
     /// The digest of the bundle, from [`BundleContents::digest`].
     pub(crate) digest: String,
-    pub(crate) relisted: RelistedVersions,
+    /// The versions and the holds of lock files that an update only lists again, so that it must not restore them.
+    pub(crate) preconditions: Vec<Precondition>,
     skipped: BTreeSet<String>,
     import: Import,
     mode: ImportMode,
@@ -143,8 +144,8 @@ impl<'a> OpenBundle<'a> {
         import.note_known_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
-        let (skipped, relisted) = if reused.is_empty() || mode == ImportMode::Blobs {
-            (BTreeSet::new(), RelistedVersions::default())
+        let (skipped, preconditions) = if reused.is_empty() || mode == ImportMode::Blobs {
+            (BTreeSet::new(), Vec::new())
         } else {
             let ledger = keeps.ledger.read();
             skip_removed(&ledger, &digest, &mut artifacts, &reused, &sources, skips_missing)
@@ -153,7 +154,7 @@ impl<'a> OpenBundle<'a> {
         Ok(Self {
             artifacts,
             digest,
-            relisted,
+            preconditions,
             skipped,
             import,
             mode,

@@ -3,7 +3,6 @@ mod describe;
 mod destination;
 mod export;
 mod import;
-mod relisted;
 mod reuse;
 mod update;
 
@@ -12,4 +11,3 @@ pub use export::BundleExport;
 pub(crate) use export::prepare;
 pub(crate) use import::OpenBundle;
 pub use import::{ImportReport, ImportedArtifact};
-pub(crate) use relisted::RelistedVersions;

@@ -4,13 +4,12 @@
 //! the import nor come back. But a version that is missing because an earlier bundle never arrived must block it.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_ledger::{Item, Ledger, MirrorId, Owner, RepositoryId};
+use straightway_ledger::{Item, Ledger, MirrorId, Owner, Precondition, RepositoryId};
 use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::ReusedBlob;
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordReason};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
 use straightway_proxy::transfer::MirrorSite;
 
-use super::relisted::RelistedVersions;
 use super::reuse::{ReuseSources, SitedRecord, image_name};
 
 /// Information about a version that was already exported in the earlier bundles on which an incremental bundle is based.
@@ -22,8 +21,8 @@ struct EarlierListing<'a> {
 }
 
 /// Stops an incremental bundle from restoring content that this site has deliberately removed. Drops the removed versions from `artifacts`
-/// and returns their names. Also drops references to lock files that no longer keep a version here. The second result has what the
-/// site may still remove while the import runs.
+/// and returns their names. Also drops references to lock files that no longer keep a version here. The second result has the
+/// preconditions for the commit, because the site may remove more while the import runs.
 ///
 /// `digest` identifies the bundle. `reused` lists the files that the bundle omits, and `sources` their stored copies. With `skips_missing`,
 /// all earlier bundles count as imported, and every version that needs a missing file is dropped too.
@@ -34,7 +33,7 @@ pub(super) fn skip_removed(
     reused: &[ReusedBlob],
     sources: &ReuseSources,
     skips_missing: bool,
-) -> (BTreeSet<String>, RelistedVersions) {
+) -> (BTreeSet<String>, Vec<Precondition>) {
     let listings = earlier_listings(ledger, digest, reused);
     let left_out: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
     let mut tagged = BTreeMap::<_, BTreeSet<String>>::new();
@@ -43,8 +42,7 @@ pub(super) fn skip_removed(
     }
     let is_known = adds_only_known_versions(ledger, artifacts, &listings);
     let mut skipped = BTreeSet::new();
-    let mut relisted = RelistedVersions::default();
-    let mut wanted = BTreeSet::new();
+    let mut preconditions = Vec::new();
     artifacts.retain_mut(|(site, record)| {
         let lacks_file =
             blobs_of(record).any(|hex| left_out.contains(hex) && !sources.contains_key(hex));
@@ -81,21 +79,16 @@ pub(super) fn skip_removed(
         if has_arrived && is_held {
             record.locks.retain(|lock| !earlier.locks.contains(lock) || is_held_by(item, lock));
             for lock in record.locks.iter().filter(|lock| earlier.locks.contains(*lock)) {
-                relisted.lock_holds.insert((id.clone(), Owner::Lock(lock.as_str().into())));
+                let owner = Owner::Lock(lock.as_str().into());
+                preconditions.push(Precondition::Hold(id.clone(), owner));
             }
         }
-        // A version that was only kept also leaves the ledger when its hold ends, which is no removal.
-        let is_imported = item.is_some_and(|item| item.reason() == RecordReason::Imported);
-        if is_only_listed && (is_old || is_imported && !moves_tag(ledger, &repository, record)) {
-            relisted.names.insert(id, record.name());
-        } else {
-            wanted.insert(id);
+        if is_only_listed && item.is_some() {
+            preconditions.push(Precondition::Item(id));
         }
         true
     });
-    // A package has a record for each index, and one of them may bring something new.
-    relisted.names.retain(|id, _| !wanted.contains(id));
-    (skipped, relisted)
+    (skipped, preconditions)
 }
 
 /// Whether the incremental bundle adds at least one version, and all added versions are already in the ledger. If so, the import is a
@@ -147,14 +140,6 @@ fn earlier_listings<'a>(
 /// back.
 fn is_tagged(record: &ArtifactRecord) -> bool {
     !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
-}
-
-/// Whether `record` is a model or image with a tag that does not lead to it in the ledger, as in a rollback.
-fn moves_tag(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
-    is_tagged(record)
-        && record.tags.iter().any(|tag| {
-            ledger.tag(repository, tag).next().is_none_or(|entry| *entry.version != *record.version)
-        })
 }
 
 /// Whether none of the tags of `record` exists in the ledger. Always `false` if the record has the default tag, such as `main`.

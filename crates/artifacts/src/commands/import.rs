@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
     Addition, File, HoldEnd, Item, ItemId, LeasePhase, Ledger, MirrorId, NewHold, Owner,
-    RepositoryId,
+    Precondition, RepositoryId,
 };
 use straightway_mirrors::HubRequest;
 use straightway_mirrors::bundle::ImportMode;
@@ -124,13 +124,11 @@ impl Artifacts {
         mut bundle: OpenBundle<'_>,
         keep: Option<KeepTime>,
     ) -> Result<(ImportReport, KeepList), KeepError> {
-        // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
-        let removed = bundle.relisted.removed(&self.keeps.ledger.read());
-        if let Some(name) = removed.first() {
-            return Err(KeepError::Conflict(format!(
-                "nothing is imported, because {name} was removed while the import began; repeat the command"
-            )));
+        if keep.is_none() {
+            bundle.preconditions.retain(|needed| matches!(needed, Precondition::Item(_)));
         }
+        // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
+        self.keeps.ledger.read().check_preconditions(&bundle.preconditions)?;
         let owner = Owner::Bundle(bundle.digest.as_str().into());
         let storing = async {
             if keep.is_some() {
@@ -147,7 +145,7 @@ impl Artifacts {
             }
             Ok((report, resolved))
         };
-        let (mut report, resolved) = lease.renew_during(storing).await?;
+        let (report, resolved) = lease.renew_during(storing).await?;
         let mut additions = LedgerAdditions::default();
         let mut with_bodies = BTreeSet::new();
         for ((site, mut record), paths) in bundle.artifacts.into_iter().zip(resolved) {
@@ -168,13 +166,8 @@ impl Artifacts {
             with_bodies.extend(paths.with_bodies);
             tokio::task::consume_budget().await;
         }
-        let kept = self.commit_with_lease(lease, additions, &with_bodies, &bundle.relisted).await?;
-        let removed = bundle.relisted.removed(&self.keeps.ledger.read());
-        report.artifacts.retain(|artifact| {
-            !removed.contains(&format!("{}@{}", artifact.name, artifact.revision))
-        });
-        report.skipped.extend(removed);
-        Ok((report, kept))
+        additions.preconditions = bundle.preconditions;
+        Ok((report, self.commit_with_lease(lease, additions, &with_bodies).await?))
     }
 
     /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model

@@ -13,7 +13,6 @@ use straightway_proxy::redacted;
 use straightway_proxy::transfer::BundleOperator;
 
 use super::records::LedgerAdditions;
-use crate::bundle::RelistedVersions;
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, KeepSummary, WantedKeep};
 use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve, versions_of};
@@ -104,13 +103,7 @@ impl Artifacts {
                     "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
                 )));
             }
-            self.commit_with_lease(
-                &mut lease,
-                additions,
-                &with_bodies,
-                &RelistedVersions::default(),
-            )
-            .await
+            self.commit_with_lease(&mut lease, additions, &with_bodies).await
         };
         let kept = kept.await;
         lease.end().await;
@@ -163,9 +156,8 @@ impl Artifacts {
     pub(super) async fn commit_with_lease(
         &self,
         lease: &mut CommandLease,
-        mut additions: LedgerAdditions,
+        additions: LedgerAdditions,
         with_bodies: &BTreeSet<Text>,
-        relisted: &RelistedVersions,
     ) -> Result<KeepList, KeepError> {
         let files: Vec<&File> = additions.all.iter().flat_map(|addition| &addition.files).collect();
         let shortages = lease
@@ -189,7 +181,6 @@ impl Artifacts {
             let clocks = self.ledger.member_clocks_ms().await;
             time_ms = clocks.get(clocks.len() / 2).copied().unwrap_or(time_ms);
         }
-        relisted.yield_to_removals(&self.keeps.ledger.read(), lease.id, &mut additions.all)?;
         lease.commit(time_ms, additions.into_command()).await?;
         self.keeps.update_shortages().await;
         let keeps = made.into_iter().filter_map(|(name, shortage)| {

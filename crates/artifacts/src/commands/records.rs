@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Action, Addition, Address, Command, ItemId, Ledger, MirrorId, NewTag, Position, Record,
-    RepositoryId, Text,
+    Action, Addition, Address, Command, ItemId, Ledger, MirrorId, NewTag, Position, Precondition,
+    Record, RepositoryId, Text,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{ArtifactName, PRESETS};
@@ -29,6 +29,7 @@ pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
 #[derive(Debug, Default)]
 pub(crate) struct LedgerAdditions {
     pub(crate) all: Vec<Addition>,
+    pub(crate) preconditions: Vec<Precondition>,
     addresses: BTreeSet<(MirrorId, Address)>,
     /// The ledger position when this command added its first record, or `None` before that. New records are merged with existing ones, so
     /// they depend on the ledger's state at this position.
@@ -227,6 +228,7 @@ impl LedgerAdditions {
             additions: self.all,
             as_of: self.as_of.unwrap_or_default(),
             addresses: self.addresses.into_iter().collect(),
+            preconditions: self.preconditions,
         }
     }
 }

@@ -116,7 +116,12 @@ impl FoundKeeps {
             hold: Some(hold),
             ..Addition::to(ItemId::Paths(DAMAGED_LEDGER.into()))
         }];
-        let command = Command::Add { additions, as_of: Position::default(), addresses: Vec::new() };
+        let command = Command::Add {
+            additions,
+            as_of: Position::default(),
+            addresses: Vec::new(),
+            preconditions: Vec::new(),
+        };
         let mut ledger = Ledger::new(new_id());
         drop(
             ledger.apply(Change { stamp: Stamp::default(), action: Action::Commit(None, command) }),

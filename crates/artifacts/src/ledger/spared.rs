@@ -106,7 +106,12 @@ mod tests {
             hold: Some(hold),
             ..Addition::to(ItemId::Paths("a".into()))
         }];
-        Command::Add { additions, as_of: Position::default(), addresses: Vec::new() }
+        Command::Add {
+            additions,
+            as_of: Position::default(),
+            addresses: Vec::new(),
+            preconditions: Vec::new(),
+        }
     }
 
     fn after(mut ledger: Ledger, commands: Vec<Command>) -> Ledger {

@@ -1,7 +1,12 @@
 //! Updates that list an old version which the site removes.
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use straightway_artifacts::commands::ExportRequest;
+
 use crate::node::commands::Outcome;
 use crate::run::OVERTAKING_LIMIT;
-use crate::scenario::{Command, HoldTime, Interruption, Step};
+use crate::scenario::{Command, HoldTime, Interruption, Setup, Step, Target};
 use crate::site::{Site, TASK_LIMIT};
 use crate::world::catalog::Repository;
 use crate::{ONE_TEST, bundles, offline_site, passes};
@@ -18,12 +23,18 @@ fn first_update(repository: Repository) -> Vec<Step> {
 }
 
 /// Runs `overtaking` while `update` stands still after some events. Returns the outcome of the update, or `None` if it has fewer events.
-fn overtake(site: &Site, update: Command, events: u32, overtaking: Command) -> Option<Outcome> {
+fn overtake(
+    site: &Site,
+    update: Command,
+    bundle: Option<Bytes>,
+    events: u32,
+    overtaking: Command,
+) -> Option<Outcome> {
     let network = site.network.clone();
     let breakpoint = &site.network.breakpoint;
     breakpoint.arm(events);
     let mut updating = site.machines[0].spawn(|node| async move {
-        network.breakpoint.watch(Box::pin(node.run(update, bundles::for_command(update)))).await
+        network.breakpoint.watch(Box::pin(node.run(update, bundle))).await
     });
     site.timeline.run_until(TASK_LIMIT, || breakpoint.is_hit() || updating.has_ended());
     breakpoint.arm(0);
@@ -73,7 +84,9 @@ fn an_old_version_stays_removed_wherever_rm_overtakes_an_update() {
         for events in 1..MAX_EVENTS {
             site.import(old);
             site.import(new);
-            let Some(outcome) = overtake(&site, update, events, Command::Remove(old)) else {
+            let bundle = bundles::for_command(update);
+            let Some(outcome) = overtake(&site, update, bundle, events, Command::Remove(old))
+            else {
                 break;
             };
             let case = format!("after {events} events among {members}: {outcome:?}");
@@ -84,4 +97,30 @@ fn an_old_version_stays_removed_wherever_rm_overtakes_an_update() {
             }
         }
     }
+}
+
+#[test]
+fn the_release_of_a_lock_refuses_the_update_that_would_renew_it() {
+    let _alone = ONE_TEST.lock();
+    let site = Site::start(Setup { is_offline: false, ..offline_site(1) }).expect("a site");
+    let keep = Command::Warm(Target::Lock(0), HoldTime::Forever);
+    let release = Command::Release(Target::Lock(0));
+    let update = Command::UpdateKept(Repository::Package.version(0));
+    site.succeeds(0, keep);
+    let export = |since| {
+        let request = ExportRequest { kept: true, since, ..ExportRequest::default() };
+        let exporting = site.machines[0].spawn(|node| async move { node.export_as(request).await });
+        site.finish(exporting).expect("an end").expect("an export")
+    };
+    let bundle = Some(export(export(BTreeSet::new()).files).bytes);
+    // The first import shows that the site has not missed a bundle.
+    let importing = site.machines[0].spawn(|node| node.run(update, bundle.clone()));
+    assert!(matches!(site.finish(importing), Some(Outcome::Done(_))));
+    let mut outcomes = (1..MAX_EVENTS).map_while(|events| {
+        site.succeeds(0, keep);
+        overtake(&site, update, bundle.clone(), events, release)
+    });
+    assert!(
+        outcomes.any(|outcome| matches!(outcome, Outcome::Failed(why) if why.contains("released")))
+    );
 }

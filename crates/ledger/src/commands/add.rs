@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::{Catalog, EditScope};
-use crate::change::{Addition, NewHold, NewTag};
+use crate::change::{Addition, NewHold, NewTag, Precondition};
 use crate::error::LedgerError;
 use crate::names::{ItemId, TagId};
 use crate::state::{ChangeId, File, Hold, HoldEnd, Item, Lease, Position, TagEntry};
@@ -18,6 +18,25 @@ pub(super) fn check(
     }
     let leased_keys = lease.map_or(0, |lease| lease.files().flat_map(File::keys).count());
     catalog.check_key_capacity(files().flat_map(File::keys).count().saturating_sub(leased_keys))
+}
+
+pub(crate) fn check_preconditions(
+    catalog: &Catalog,
+    preconditions: &[Precondition],
+) -> Result<(), LedgerError> {
+    for precondition in preconditions {
+        let (id, is_met) = match precondition {
+            Precondition::Item(id) => (id, catalog.item(id).is_some()),
+            Precondition::Hold(id, owner) => {
+                let mut holds = catalog.item(id).into_iter().flat_map(Item::holds);
+                (id, holds.any(|hold| hold.owner == *owner))
+            }
+        };
+        if !is_met {
+            return Err(LedgerError::Gone(catalog.spelled_name(id)));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn add(

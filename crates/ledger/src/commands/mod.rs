@@ -6,6 +6,7 @@ mod purge;
 mod remove;
 mod report;
 
+pub(crate) use add::check_preconditions;
 pub use prune::PruneObstacle;
 pub(crate) use prune::find_obstacle;
 pub(crate) use purge::{may_affect_ledger, purged_items};
@@ -24,7 +25,10 @@ pub(crate) fn check(
 ) -> Result<(), LedgerError> {
     let lease = lease.map(|id| catalog.lease(id)).transpose()?;
     match command {
-        Command::Add { additions, .. } => add::check(catalog, additions, lease),
+        Command::Add { additions, preconditions, .. } => {
+            add::check(catalog, additions, lease)?;
+            check_preconditions(catalog, preconditions)
+        }
         Command::Merge(theirs) => merge::check(catalog, theirs),
         Command::Remove(removal) if removal.is_pruning => prune::check(catalog, removal),
         _ => Ok(()),
@@ -33,7 +37,7 @@ pub(crate) fn check(
 
 pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, time_ms: u64) {
     match command {
-        Command::Add { additions, as_of, addresses } => {
+        Command::Add { additions, as_of, addresses, .. } => {
             add::add(catalog, additions, &as_of, change, time_ms);
             for (mirror, address) in addresses {
                 let known = catalog.state.content.mirrors.entry(mirror).or_default();

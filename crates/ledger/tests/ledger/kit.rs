@@ -5,7 +5,7 @@ use std::ops::Deref;
 use straightway_ledger::{
     Action, Addition, Change, Command, Discard, Effects, File, FileRole, HoldEnd, ItemId, LeaseId,
     LeasePhase, Ledger, LedgerError, LedgerId, MirrorId, NewHold, NewTag, Note, Owner, Position,
-    Purge, Record, Removal, RepositoryId, Stamp, Text,
+    Precondition, Purge, Record, Removal, RepositoryId, Stamp, Text,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
 
@@ -78,6 +78,7 @@ impl Site {
             additions: vec![addition],
             as_of: self.position().clone(),
             addresses: Vec::new(),
+            preconditions: Vec::new(),
         })
     }
 
@@ -141,6 +142,17 @@ pub(crate) fn adding(additions: impl IntoIterator<Item = Addition>) -> Command {
         additions: additions.into_iter().collect(),
         as_of: Position::default(),
         addresses: Vec::new(),
+        preconditions: Vec::new(),
+    }
+}
+
+/// As [`adding`], with preconditions.
+pub(crate) fn renewing(addition: Addition, preconditions: Vec<Precondition>) -> Command {
+    Command::Add {
+        additions: vec![addition],
+        as_of: Position::default(),
+        addresses: Vec::new(),
+        preconditions,
     }
 }
 

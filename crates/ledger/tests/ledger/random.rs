@@ -2,10 +2,12 @@
 use proptest::prelude::*;
 use straightway_ledger::{
     Action, Addition, Command, File, HistoryEntry, Hold, HoldSelector, Item, ItemId, Owner,
-    Position, Purge, Removal, TagEntry,
+    Position, Precondition, Purge, Removal, TagEntry,
 };
 
-use crate::kit::{Options as _, Site, adding, freed, id, item, lock, purging, repository};
+use crate::kit::{
+    Options as _, Site, adding, freed, id, item, lock, purging, renewing, repository,
+};
 
 const MODELS: [&str; 2] = ["m", "n"];
 
@@ -158,6 +160,27 @@ proptest! {
         if let Some(head) = new_ours.first().filter(|head| ours.first() == Some(head)) {
             prop_assert_eq!(both.main_of("m")[0], *head);
         }
+    }
+
+    #[test]
+    fn a_renewal_is_a_plain_addition_unless_it_would_restore_something(
+        added in addition(),
+        holder in owner(),
+        needs_hold in any::<bool>(),
+        meanwhile in commands(),
+    ) {
+        let added = added.held(holder.clone(), Some(1));
+        let version = added.item.clone();
+        let mut site = after(Site::with(1, [added.clone()]), meanwhile);
+        let has_stayed = site.item(&version).is_some_and(|item| !needs_hold || item.holds().any(|hold| hold.owner == holder));
+        let mut expected = site.clone();
+        if has_stayed {
+            expected.run(adding([added.clone()]));
+        }
+        let precondition = if needs_hold { Precondition::Hold(version, holder) } else { Precondition::Item(version) };
+        let outcome = site.act(Action::Commit(None, renewing(added, vec![precondition])));
+        prop_assert_eq!(outcome.is_ok(), has_stayed);
+        prop_assert_eq!(view(&site), view(&expected));
     }
 
     #[test]

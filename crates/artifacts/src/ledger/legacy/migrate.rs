@@ -80,6 +80,7 @@ pub(in crate::ledger) fn migrate<'a>(
             additions,
             as_of: Position::default(),
             addresses: addresses.into_iter().collect(),
+            preconditions: Vec::new(),
         };
         // Only its limit on keys could refuse that, which is four times what an earlier release has allowed.
         drop(ledger.apply(Change {
