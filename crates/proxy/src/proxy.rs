@@ -314,7 +314,8 @@ impl Proxy {
             let mut page = client.list_bucket(route, folder, query).await?;
             let routes = self.routes.load();
             let (host, _) = request.client_url();
-            // Another route may have other rights. A reload may have replaced this one by its like.
+            // Omit objects whose paths belong to another route, which may have different access rules. Compare routes by name, because a
+            // reload may have replaced this route with an equivalent one.
             let is_own = |other: &Arc<Route>| other.name() == route.name();
             page.objects.retain(|object| {
                 routes.choose(host, &object.path).is_ok_and(|taker| taker.is_some_and(is_own))
@@ -452,8 +453,8 @@ impl Proxy {
         })
     }
 
-    /// Prevents matching responses whose fetch began during a purge from being stored. Call it after the purge. `varied` is the result of
-    /// [`Self::before_purge`]. If it is true, also removes the key's `Vary` variants. Returns the number of variants removed.
+    /// Finishes a purge by preventing matching responses that are still being fetched from being stored. `varied` is the result of
+    /// [`Self::before_purge`], and means that the key has `Vary` variants. Removes those variants, and returns their number.
     pub fn after_purge<'a>(&'a self, what: &'a Purge, varied: bool) -> BoxFuture<'a, u64> {
         Box::pin(async move {
             self.bodies().in_flight.mark_purged(what);

@@ -74,13 +74,14 @@ impl PublicUrl {
         &self.prefix
     }
 
-    /// Returns the `ETag` that a document with the tag `stored` has once its links lead to this address.
+    /// Returns the `ETag` for a document whose links were rewritten to this URL. It is the cached document's `ETag` (`stored`) with `@URL`
+    /// appended inside the quotes.
     pub(crate) fn public_etag(&self, stored: &str) -> Option<String> {
         Some(format!("{}@{self}\"", stored.strip_suffix('"')?))
     }
 
-    /// Reverses [`Self::public_etag`] in a value of `If-None-Match`, and drops the tags of other addresses. Returns `None` if no tag is
-    /// left.
+    /// Converts the tags in a client's `If-None-Match` (`sent`) back to those of the cached document, reversing [`Self::public_etag`].
+    /// Drops tags issued for other public URLs. Returns `None` if no tag is left.
     pub(crate) fn stored_etags(&self, sent: &str) -> Option<String> {
         if sent == "*" {
             return Some(sent.to_owned());
@@ -96,7 +97,7 @@ impl FromStr for PublicUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // The text is not repeated, because it may hold a password.
+        // Leave the input out of the error message, because it may contain a password.
         parse(text).ok_or_else(|| {
             "this is not an address for clients; write it as https://HOST or https://HOST:PORT/PREFIX, with only letters, digits and -._~:@/ in the prefix".to_owned()
         })

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// The `Content-Range` for these bytes of a body of `len` bytes. The range must not be empty.
 pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
-    // By hand, because `format!` would take a twentieth of a hit.
+    // Format the numbers manually, because `format!` would take about 5% of the time of a cache hit.
     let mut text = Vec::with_capacity(32);
     text.extend_from_slice(b"bytes");
     for (separator, number) in [(b' ', range.start), (b'-', range.end - 1), (b'/', len)] {

@@ -1,6 +1,7 @@
 //! Evaluates the conditional and range headers of a `GET` or `HEAD` for which the node is the origin server (RFC 9110 §13.2.2, §14.2).
 //!
-//! That is the case for its own objects and for the files of a folder. Stored responses follow a cache's rules, in `Stored::answer`.
+//! The node is the origin server for objects that clients `PUT` into it, and for files served from a folder. Cached responses follow the
+//! caching rules in `Stored::answer` instead.
 use std::ops::Range;
 
 use http::header::{HeaderMap, IF_RANGE, RANGE};

@@ -89,7 +89,7 @@ fn redact_query(url: &str) -> Cow<'_, str> {
 fn secret_name(pair: &str) -> Option<&str> {
     let (name, value) = pair.split_once('=')?;
     let decoded = percent_decode_str(value).decode_utf8_lossy();
-    // The value may be a signed URL, or further parameters behind a semicolon.
+    // Look inside the value too. It may be a signed URL, or hold more parameters after a semicolon.
     let has_secret = decoded
         .split(['?', '&', ';'])
         .skip(1)

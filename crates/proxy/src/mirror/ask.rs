@@ -1,4 +1,4 @@
-//! Asks a mirror's service, and answers the cache as a well-behaved origin would.
+//! Sends the cache's requests to a mirrored service, and normalizes the responses so that ordinary HTTP caching rules apply.
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -47,7 +47,8 @@ impl StepOrigin for MirrorService {
             let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
                 return Err(OriginError::Refused("the request is not a step of a mirror".into()));
             };
-            // Lessons, repairs and the steps of other members come here without a visit.
+            // Requests for a model imported from a folder must not reach the service. Check here too, because prefetches, repairs and
+            // requests from other members skip the check for client requests.
             if self.is_about_own_model(request).await {
                 return Err(OriginError::OwnModel);
             }
@@ -82,7 +83,8 @@ impl StepOrigin for MirrorService {
                 }
             }
             let mut response = answer?;
-            // The rules of caching serve a stale response only for some errors, and a mirror for all.
+            // A mirror should serve stale responses in any outage, but the caching rules allow that only for some statuses. Convert the
+            // other outage statuses to 502.
             if fields::is_outage(response.status())
                 && !matches!(response.status().as_u16(), 429 | 502..=504)
             {
@@ -90,7 +92,7 @@ impl StepOrigin for MirrorService {
             }
             let changes = &request.route.settings.response_headers;
             apply_response_headers(response.status(), response.headers_mut(), changes);
-            // A backup's error may only say that it lacks the file.
+            // Ignore an error from a backup origin, because it may only mean that the backup lacks the file.
             if response.status().as_u16() < 400
                 || response.extensions().get::<FromBackup>().is_none()
             {
@@ -125,7 +127,7 @@ impl Ask<'_> {
             .flatten();
         let Some(located) = moved.map(Arc::new) else { return current };
         let mirrored = &MirrorRequest { located, ..self.mirrored.clone() };
-        // After a failure, the current version is better than none.
+        // If the retry fails, use the first response. The branch's current version is better than none.
         match Box::pin(Ask { mirrored, ..*self }.run(method, sent)).await {
             Ok(bound) if !fields::is_outage(bound.status()) => Ok(bound),
             _ => current,
@@ -183,7 +185,7 @@ impl Ask<'_> {
     }
 
     fn prepare(&self, sent: &mut HeaderMap) {
-        // The directives are the node's own, for other members.
+        // Do not send `Cache-Control` to the service. The node added these directives itself, for other cluster members.
         sent.remove(CACHE_CONTROL);
         sent.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         if matches!(self.mirrored.form(), Form::Document(_)) {
@@ -192,7 +194,8 @@ impl Ask<'_> {
         let is_other_version = match &self.mirrored.step {
             MirrorStep::Whole => return,
             MirrorStep::Name => true,
-            // The origin does not know a tag that is made from the digest, and its response is compared with the name anyway.
+            // Evaluate `If-Range` here, because the origin does not know an `ETag` that the node derived from the digest. The origin's
+            // response is checked against the expected version later anyway.
             MirrorStep::Body(name) => sent.get(IF_RANGE).is_some_and(|tag| tag != name.etag),
         };
         for name in
@@ -246,7 +249,8 @@ impl Ask<'_> {
                 let usual = self.request.route.in_usual_spelling(&self.mirrored.located)?;
                 (!fields::is_signed(&usual)).then(|| RequestDestination::for_resource(&usual))
             }
-            // Some servers fail on a condition, and the stored response would stand in for ever.
+            // Retry without the conditional headers. Some servers fail on every conditional request, so the stale response would be served
+            // forever.
             500 | 501 => {
                 let removed = [IF_NONE_MATCH, IF_MODIFIED_SINCE].map(|name| sent.remove(name));
                 removed.iter().any(Option::is_some).then_some(first)
@@ -301,21 +305,24 @@ impl Ask<'_> {
         let stated =
             followed.first_server_headers().find_map(|fields| self.preset.promised_digest(fields));
         let relayed = fields::relayed_digest(self.preset, followed);
-        // The digest of an object of Git LFS only repeats the one that the client has named.
+        // For a Git LFS object, the stated digest only repeats the digest in the client's path, so it does not prove that the response is
+        // the file.
         let is_repeated = self.request.route.lfs_object(&located.place.path).is_some();
         let is_page = (is_repeated || stated.is_none() && relayed.is_none())
             && fields::is_unexpected_web_page(located, followed);
         match step {
-            // Without a tag, the client gets a response of its own.
+            // Remove the `ETag`, so that the web page does not point to a shared body. The client's response is then fetched separately.
             MirrorStep::Name if is_page => drop(kept.remove(ETAG)),
-            // Without credentials, the name of a plain file only answers a `HEAD`, unless the node has asked for it itself.
+            // Skip the digest, because the anonymous name entry of a plain file is only used to answer `HEAD`. The exception is an entry
+            // that the node requested itself, with `no-cache`.
             MirrorStep::Name
                 if located.resource.form == Form::File
                     && credentials.is_none()
                     && !self.request.directives().no_cache => {}
             _ => self.add_expected_digest(followed, (stated, relayed), kept).await?,
         }
-        // A file may have a wrong type. Its digest tells it from a page before it is stored.
+        // The response may be the real file with a wrong `Content-Type`. Make the digest check mandatory, so that a web page is rejected
+        // before it is stored.
         if let Some(digest) = parse_header::<Digest>(kept, &DIGEST_HEADER).filter(|_| is_page) {
             set_header(kept, DIGEST_HEADER, digest.binding().to_string());
         }
@@ -362,13 +369,13 @@ impl Ask<'_> {
             Some(digest) => Some(digest),
             None => match self.index_entry().await {
                 Ok(entry) => entry.digest.clone(),
-                // The client may not read the index, so it is promised nothing.
+                // The client may not read the index, so there is no digest to check the file against.
                 Err(IndexReadError::Status(status))
                     if StatusClass::from_status(status) == StatusClass::Denied =>
                 {
                     None
                 }
-                // The file is delivered, but only stored once it can be verified.
+                // The index is unavailable, so the file cannot be verified. Deliver the file without storing it.
                 Err(_) => {
                     fields::forbid_storing(kept);
                     if is_name {
@@ -381,7 +388,8 @@ impl Ask<'_> {
         let Some(digest) = digest else { return Ok(()) };
         if is_name {
             if stated.as_ref() != Some(&digest) {
-                // The client has chosen this digest, and might choose the length of a page too. It gets a response of its own.
+                // Do not grant access to a shared body on digest and length alone. The client chose the digest in the path, and might also
+                // control the length of a web page. Its response is fetched separately.
                 if in_path.is_some() && !message.contains_key(ETAG) {
                     return Ok(());
                 }
@@ -394,7 +402,7 @@ impl Ask<'_> {
     }
 
     /// If an image tag has moved, fetches the new manifest before the cached tag is updated. A rate-limiting registry may answer `HEAD` but
-    /// refuse `GET`, and the previous version is then better than none.
+    /// refuse `GET`, and the previous version is then better than none. `kept` holds the new headers, and `former` the cached `ETag`.
     async fn fetch_moved_tag(
         &self,
         kept: &HeaderMap,
@@ -451,7 +459,7 @@ fn to_name_entry(mut response: Response<OriginBody>) -> Response<OriginBody> {
     response.map(|_| OriginBody::empty())
 }
 
-/// A response with nothing but a status, which is not stored.
+/// Builds an empty response with `status` and `Cache-Control: no-store`.
 fn status_only_response(status: StatusCode) -> Response<OriginBody> {
     let mut response = Response::new(OriginBody::empty());
     *response.status_mut() = status;

@@ -1,7 +1,7 @@
-//! Finds out whether the origin of a mirror is a [`Centre`].
+//! Detects whether a mirror's origin is a [`Centre`] (an upstream Straightway mirror).
 //!
-//! `Cache-Status` alone does not prove that, because a node may also be a plain cache in front of a service. But its absence spares most
-//! services the probe.
+//! A Straightway entry in `Cache-Status` is not proof, because the upstream node may be a plain cache in front of a service. But most
+//! services send no such entry, and so need no probe.
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ pub(super) async fn send_and_detect_centre(
         if has_passed_node(response.headers()) || is_serving && route.has_centre() {
             let is_centre =
                 Box::pin(probe(mirrors, client, route, credentials.as_ref(), is_serving)).await;
-            // An origin that serves files but fails the probe must not delay each of them.
+            // Record the negative result, so that an origin that serves files but fails the probe is not probed again for every file.
             if is_serving && !is_centre {
                 route.note_centre(None);
             }
@@ -101,7 +101,7 @@ async fn probe(
         let is_admitted = |head: &Response<()>| {
             !matches!(head.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
         };
-        // A missing or wrong token must not send a request past the centre.
+        // Treat the origin as a centre even if the token is missing or wrong. Otherwise the request would bypass the centre.
         let Some(admitted) =
             send_probe(client, route, credentials).await.ok_or_log(failure).filter(is_admitted)
         else {

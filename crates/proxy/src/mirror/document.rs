@@ -23,7 +23,8 @@ const ETAG_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b
 /// `If-None-Match`.
 pub(super) fn prepare(fields: &mut HeaderMap) {
     fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
-    // A transfer that resumes counts the bytes after the filter, which the origin does not know.
+    // Always request the whole document. A resumed transfer uses offsets in the decompressed and rewritten text, which do not match the
+    // origin's bytes.
     fields.remove(RANGE);
     fields.remove(IF_RANGE);
     if let Some(tag) =
@@ -46,7 +47,7 @@ pub(super) fn receive(
     let fields = &mut head.headers;
     fields.remove(ACCEPT_RANGES);
     let tag = fields.remove(ETAG).and_then(|tag| wrap_origin_etag(&tag));
-    // Some servers mark the tag of a compressed body as weak, but not the same tag in a 304.
+    // For a 304, reuse the requested `ETag`. Some servers mark the `ETag` of a compressed body as weak, but send it unmarked in a 304.
     let tag = if head.status == StatusCode::NOT_MODIFIED { asked_tag } else { tag };
     fields.extend(tag.map(|tag| (ETAG, tag)));
     let coding =
@@ -91,7 +92,7 @@ pub(super) fn rewrite_body(body: Delivery, rewriter: Rewriter) -> Delivery {
         let mut out = Vec::new();
         while let Some(bytes) = body.next().await {
             rewriter.push(&bytes?, &mut out);
-            // A long document must not hold up the thread's other clients.
+            // Yield regularly, so that a long document does not delay the thread's other clients.
             tokio::task::coop::consume_budget().await;
             if !out.is_empty() {
                 return Ok(Some((out.into(), Some((body, rewriter)))));

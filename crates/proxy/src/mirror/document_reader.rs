@@ -62,7 +62,7 @@ impl DocumentReader {
         let mut document = Vec::new();
         let mut permit = None;
         loop {
-            // A stated length counts before the first piece, which may be the whole document.
+            // Apply the limits to the stated length before reading, because the first chunk may already be the whole document.
             let len = document.len().max(stated_len.unwrap_or_default());
             if len > ListSearch::MAX_PAGE_BYTES {
                 return Err(DocumentError::TooLong);

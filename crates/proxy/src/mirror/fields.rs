@@ -1,4 +1,4 @@
-//! The head of a service's response, as a mirror stores it.
+//! Selects and adjusts the response headers that a mirror stores.
 use std::time::Duration;
 
 use http::header::{
@@ -62,14 +62,14 @@ pub(super) fn headers_to_store(
     }
     if is_shared {
         fields.remove(WARNING);
-        // So that a purge by tag removes it with its name.
+        // Store the purge tags with the shared body too, so that a purge by tag removes the body as well as the entry that points to it.
         for message in followed.first_server_headers() {
             fields.extend(select_headers(message, &TAG_HEADERS));
         }
     } else {
         let messages: Vec<_> = followed.first_server_headers().collect();
         let of_preset = preset.about().kept_headers;
-        // The first message has the last word.
+        // Iterate in reverse, so that the first response in the redirect chain overrides the later ones.
         for message in followed.other_server_headers().collect::<Vec<_>>().into_iter().rev() {
             fields.extend(select_headers(message, of_preset));
         }
@@ -113,7 +113,8 @@ pub(super) fn set_lifetime(
         Some(_) if status == StatusCode::FORBIDDEN => {
             format!("max-age=0, stale-while-revalidate=0, stale-if-error={}", stale_seconds(policy))
         }
-        // Without a validator, it would be stale on arrival and count as useless, although it serves in an outage.
+        // Add `stale-if-error`, so that the response is stored for use in an outage. The cache would otherwise discard a response that is
+        // stale on arrival and has no validator.
         Some(lifetime) if lifetime.saturating_sub(age) < SHORT_FRESHNESS => {
             format!("max-age={}, stale-if-error={}", lifetime.as_secs(), stale_seconds(policy))
         }
@@ -134,7 +135,8 @@ fn lifetime(
     let is_body = matches!(mirrored.step, MirrorStep::Body(_));
     let status = response.status();
     let resource = &mirrored.located.resource;
-    // A 304 does not say what it confirms, and an earlier version may have stored a login page.
+    // A 304 after a redirect may confirm a login page that an earlier release stored as the file. The 304 itself does not show which
+    // content it confirms.
     let may_be_page = status == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
     let is_linked =
         mirrored.located.listing.as_ref().is_some_and(|listing| listing.link_id.is_some());
@@ -147,9 +149,10 @@ fn lifetime(
     };
     let chosen = match (status.as_u16(), resource.class) {
         (200 | 206 | 304, _) if is_body => Some(IMMUTABLE_LIFETIME),
-        // So that lost access ends.
+        // A response for a user's credentials must expire, so that the node notices when the user loses access.
         (200 | 206 | 304, _) if mirrored.is_personal() => policy.default_lifetime,
-        // Likewise, because a signature expires. For a link of an index, the index is asked instead.
+        // A response for a signed URL must expire, because the signature does. If the link came from an index, the node rechecks that index
+        // instead.
         (200 | 206 | 304, _) if is_signed(&mirrored.located) && !is_linked => {
             policy.default_lifetime
         }
@@ -161,7 +164,8 @@ fn lifetime(
         },
         _ if is_body || mirrored.located.is_ambiguous => None,
         (404 | 410, _) => policy.not_found_lifetime,
-        // A bucket says so for a file that it lacks. It only serves in an outage, so that access begins at once.
+        // A bucket returns 403 for a missing file. Store the 403 only for outages (zero lifetime), so that newly granted access takes
+        // effect immediately.
         (403, _) if resource.form != Form::Blob => {
             policy.not_found_lifetime.map(|_| Duration::ZERO)
         }
@@ -196,7 +200,7 @@ pub(super) fn is_unexpected_web_page(
     match &*media_type.trim().to_ascii_lowercase() {
         "text/html" | "application/xhtml+xml" => return true,
         "application/json" | "application/problem+json" | "application/xml" => {}
-        // Ollama's registry sends its manifests like this.
+        // Ollama's registry sends its manifests as `text/plain`.
         "text/plain"
             if located.resource.accept != Resource::ANY && followed.redirects.is_empty() =>
         {
@@ -205,7 +209,7 @@ pub(super) fn is_unexpected_web_page(
         other if other.starts_with("text/") => {}
         _ => return false,
     }
-    // Some servers call every unknown file text, so one sign is not enough.
+    // Require at least two signs of a web page, because some servers give every unknown file a text `Content-Type`.
     let wanted = file_extension(&located.place.path);
     let is_archive = located.resource.form == Form::Blob
         || wanted.is_some_and(|wanted| ARCHIVE_EXTENSIONS.contains(&wanted));

@@ -35,13 +35,13 @@ impl MirrorService {
             return Ok((response_with(files), hit));
         }
         let mut request = client.subrequest(client.method.clone(), client.headers.clone());
-        // This thread reads the bytes, and must not touch the mapping.
+        // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
         request.client.takes_mapped = false;
         let ProxyResponse { head, body, result } =
             self.get_for_client(&Arc::new(request), preset).await?;
         let bytes = match body {
             _ if client.method != Method::GET || head.status() != StatusCode::OK => Bytes::new(),
-            // A list that is made from a record has one page of any length.
+            // Skip the length limit, because a file list generated from an artifact record is a single page of any length.
             ProxyBody::Bytes(bytes) => bytes,
             body => match body.into_delivery() {
                 Some(body) => {

@@ -46,7 +46,8 @@ pub(super) async fn embed_headers(
         let answer = mirrors.cache.get(&request, Extensions::new).await;
         answer.is_ok_and(|body| body.head.status() == StatusCode::OK)
     };
-    // Without a name, the answer may be a login page, which ends the access.
+    // Headers that identify no body may come from a login page. The client has then lost access, so it gets no fallback to the previous
+    // version.
     let Some((name, old_name)) = BodyName::from_headers(new).zip(BodyName::from_headers(old))
     else {
         return;

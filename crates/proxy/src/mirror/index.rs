@@ -52,7 +52,8 @@ pub(super) async fn find_entry<'a>(
 ) -> Result<&'a Entry, IndexReadError> {
     let lookups = || {
         let wanted = spelling::path(request.original.path_and_query.path());
-        // The index is asked for as the client spells the name, if the preset reads that spelling.
+        // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
+        // recognize that spelling.
         let spelled = preset.lookups(mirrored.located.upstream_path(), &wanted);
         if spelled.is_empty() {
             preset.lookups(&mirrored.located.place.path, &wanted)
@@ -61,7 +62,7 @@ pub(super) async fn find_entry<'a>(
         }
     };
     let search = || async {
-        // After a wrong digest, the stored document may be what is wrong.
+        // If the file recently failed its digest check, revalidate the index, because the cached index may have the wrong digest.
         let is_doubted =
             mirrors.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
         let listed = Box::pin(mirrors.current_entry(request, mirrored, is_doubted))
@@ -137,7 +138,7 @@ async fn search(
         Method::GET,
         no_cache.into_iter().collect(),
     );
-    // This thread reads the bytes, and must not touch the mapping.
+    // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
     request.client.takes_mapped = false;
     let request = Arc::new(request);
     let response = if source == Source::Fetched {
@@ -154,20 +155,20 @@ async fn search(
         StatusClass::Denied => return Err(IndexReadError::Status(status)),
         _ => {}
     }
-    // Another member does not say where its response comes from.
+    // Check `Age` too, because another member does not report whether its response came from its cache or from the origin.
     let may_be_older = !served.waits_for_origin()
         || served == Served::Joined
         || response.head.headers().contains_key(AGE);
     if source == Source::Confirmed && served == Served::Hit {
         return Ok(Some(Source::Fetched));
     }
-    // A date does not show a change within its own second.
+    // A revalidation without an `ETag` is not conclusive, because `Last-Modified` cannot show a change within the same second.
     let is_unconfirmed = served == Served::Stale
         || served == Served::Revalidated && !response.head.headers().contains_key(ETAG);
     if let Some(mut body) = response.body.into_delivery().filter(|_| status == StatusCode::OK) {
         while let Some(bytes) = body.next().await {
             search.feed(&bytes?);
-            // A page of many MiB must not hold up the thread's other clients.
+            // Yield regularly, so that a page of many MiB does not delay the thread's other clients.
             tokio::task::coop::consume_budget().await;
         }
     }
@@ -175,7 +176,7 @@ async fn search(
     Ok(match source {
         _ if is_found => None,
         Source::Stored if may_be_older => Some(Source::Confirmed),
-        // A document that is older than a file does not show that the file has no digest.
+        // Fetch a new copy. The cached index may be older than the file, so a missing entry does not prove that the file has no digest.
         Source::Confirmed if is_unconfirmed => Some(Source::Fetched),
         _ => None,
     })

@@ -28,7 +28,8 @@ pub(super) fn build_request(
     mut fields: HeaderMap,
 ) -> ProxyRequest {
     fields.extend(select_headers(&client.headers, &["via", WARMING]));
-    // Not the client's: with one that the origin refuses, it could have the responses of all others removed.
+    // Send the node's user agent, not the client's. If the origin refused a client's agent, the refusal would remove responses that other
+    // clients share.
     fields.insert(USER_AGENT, NODE_USER_AGENT);
     fields.insert(ACCEPT, HeaderValue::from_static(mirrored.located.resource.accept));
     let target = Target { key: key(mirrors, client, &mirrored), ..mirrored.located.target.clone() };

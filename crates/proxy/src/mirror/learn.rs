@@ -118,7 +118,8 @@ impl MirrorService {
             preset.repository(&located.place.path),
         ) {
             (Some(hub), _) => vec![hub.repository.files_path()],
-            // The image `app/worker` lies in the folder of `app`, and has its own rights.
+            // Revoke only the image's manifests and blobs. The folder of the image `app` may also contain `app/worker`, which has its own
+            // access rights.
             (None, Some(image)) if preset.has_blobs() && !preset.is_hub() => {
                 vec![format!("{image}manifests/"), format!("{image}blobs/")]
             }
@@ -142,7 +143,7 @@ impl Lesson {
             self.cache_under_digest().await;
         }
         let is_public = has_login && Box::pin(self.is_public()).await;
-        // One list serves all readers of a public repository.
+        // For a public repository, fetch the file list anonymously, so that one copy serves all clients.
         if is_name && !(is_public && Box::pin(self.prefetch_file_list(reader.anonymous())).await) {
             Box::pin(self.prefetch_file_list(reader)).await;
         }
@@ -163,7 +164,7 @@ impl Lesson {
         let path = immutable_path(self.preset, &self.mirrored, &self.fields);
         let Some(path) = path.and_then(|path| reader.locate(&path)) else { return };
         let mut fields = self.fields.clone();
-        // It describes another digest.
+        // Drop the embedded headers of the tag's previous version, because they describe a different digest.
         fields.remove(FORMER_VERSION_HEADER);
         if reader.credentials.is_none() {
             set_header(
@@ -186,7 +187,7 @@ impl Lesson {
             return false;
         };
         let lessons = &self.mirrors.lessons;
-        // A purge may have removed the list.
+        // Include the purge count in the key, so that the list is fetched again after a purge that may have removed it.
         let purges = self.mirrors.bodies.in_flight.purge_count();
         let key = (self.repository_key(), reader.credentials, commit, purges);
         let pointer = lessons.run_once(("pointer", &key, &hub.revision), async {
@@ -220,7 +221,8 @@ impl Lesson {
     }
 }
 
-/// Prefetches the hub document that maps the branch of `file` to a commit.
+/// Prefetches the hub document that says which commit a branch points to. The branch is taken from the request `file`, and `commit` is the
+/// commit that the hub reported for it.
 ///
 /// If `file` was requested by commit ID, fetches the default branch's document, but only if none is cached. A refreshed document could
 /// point to a newer commit whose files the node lacks.
@@ -251,7 +253,7 @@ fn immutable_path(
     fields: &HeaderMap,
 ) -> Option<String> {
     let located = &mirrored.located;
-    // A query may hold the secret that has opened it.
+    // Exclude URLs with a query. The query may hold the secret that granted access, and the digest path would not require that secret.
     let may_move = located.resource.class == Class::Revalidate
         && located.place.query.is_none()
         && !fields.contains_key(WITNESS_HEADER);

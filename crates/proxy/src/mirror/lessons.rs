@@ -38,8 +38,8 @@ impl Default for LearningState {
 }
 
 impl LearningState {
-    /// Runs `attempt`, unless one with this key is running or its result is still valid. Returns whether the attempt
-    /// succeeded.
+    /// Runs `attempt`, unless an attempt with the same `key` is running or its result is still valid. `attempt` yields whether it
+    /// succeeded, and how long that result stays valid. Returns whether the new or shared attempt succeeded.
     pub(super) async fn run_once(
         &self,
         key: impl Hash,

@@ -85,7 +85,7 @@ pub(crate) async fn answer_batch(
         return Ok(too_long());
     }
     let scope = LinkScope { route, repository, login: authorization };
-    // The node asks for each file without the login too, to learn whether it is public.
+    // Fetch anonymous links too, because the node later requests each file without credentials to find out whether it is public.
     let for_all = async {
         if authorization.is_some() {
             fetch_and_cache_links(mirrors, request, LinkScope { login: None, ..scope }, &batch)
@@ -107,7 +107,8 @@ pub(crate) async fn answer_batch(
             ));
         }
         Some(answer) => answer.into_body(),
-        // Each link is judged when it is asked for, so the stored objects can still be had.
+        // The service is unavailable. Respond anyway, so that cached objects can still be downloaded. Access is checked when the client
+        // follows each link.
         None => None,
     };
     let text = batch.answer(links.as_ref(), scope.credentials() == authorization, (&url, login));

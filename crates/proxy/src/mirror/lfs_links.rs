@@ -15,7 +15,7 @@ const MAX_LINK_BYTES: usize = 4096;
 /// revoked.
 const LINK_TTL: Duration = Duration::from_mins(1);
 
-/// The download links from recent Git LFS batches. They are signed, so they are only kept in memory.
+/// The download links from recent Git LFS batches. Their signatures grant access, so the links are never written to disk.
 #[derive(Default)]
 pub(super) struct RecentLinks(BoundedTable<Arc<str>, MAX_LINKS>);
 
@@ -29,7 +29,8 @@ pub(super) struct LinkScope<'a> {
 }
 
 impl RecentLinks {
-    /// Replaces the links to the objects of a batch. An object that the service now refuses loses its link.
+    /// Replaces the cached download link of each object in `batch` with its new link from `links`. Removes the cached link of an object
+    /// that the service now refuses.
     pub(super) fn update(&self, scope: LinkScope<'_>, batch: &LfsBatch, links: Option<&LfsLinks>) {
         for (object, link) in batch.with_links(links) {
             match link.filter(|link| link.len() <= MAX_LINK_BYTES) {
@@ -53,7 +54,7 @@ impl RecentLinks {
         let settings = &scope.route.settings;
         let ttl = settings.policy.default_lifetime.unwrap_or_default();
         if age >= LINK_TTL || renews_access && age >= ttl || settings.offline {
-            // It must not outlast a refusal that the service may give now.
+            // Remove the link. The service is asked next, and if it refuses access, the link must not remain usable.
             self.forget(scope, object);
             return None;
         }

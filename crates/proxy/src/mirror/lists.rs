@@ -63,7 +63,7 @@ impl OwnReader<'_> {
     ) -> Option<HubRequest> {
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         let mut branch = percent_decode_str(&request.revision).decode_utf8_lossy();
-        // `warm NAME@HEAD` records the default branch under that name.
+        // `warm NAME@HEAD` records the default branch as `HEAD`, so prefer `HEAD` to `main` if it was assigned more recently.
         if branch == HubRequest::MAIN
             && records.last_assigned_ms(HubRequest::HEAD) > records.last_assigned_ms(&branch)
         {
@@ -73,7 +73,8 @@ impl OwnReader<'_> {
             Some(commit) => commit.to_owned(),
             None => records.resolve_tag(&branch, last).await?,
         };
-        // The branch may fall back to a commit that clients have merely pulled, which only those can read who have its list.
+        // The branch may resolve to a commit that clients have pulled but that has no artifact record. Use that commit only if its file
+        // list is cached for this client.
         if request.commit().is_none() && last != Some(&revision) && !records.has_version(&revision)
         {
             if self

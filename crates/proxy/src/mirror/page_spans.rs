@@ -16,7 +16,7 @@ const MAX_SPAN_BYTES: usize = 2048;
 /// cursors may.
 const SPAN_TTL: Duration = Duration::from_mins(5);
 
-/// The range of paths on one page of a hub's file list. It assumes no order of the files.
+/// The range of paths on one page of a hub's file list. The files need not be sorted, so the ranges of different pages may overlap.
 #[derive(Debug)]
 pub struct PageSpan {
     /// The lowest and highest file path on the page, or `None` if the page lists no files.

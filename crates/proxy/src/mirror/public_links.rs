@@ -1,6 +1,7 @@
-//! Puts a client's public address into the links of a response, as the last step before it is sent.
+//! Rewrites a response's links to the public address through which the client reached the node. This is the last step before sending.
 //!
-//! Stored responses, other members and the node's own requests never see that address. So one stored page serves every prefix.
+//! The public address never appears in stored responses, or in requests between members or from the node itself. So one stored page serves
+//! every public path prefix.
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
@@ -70,14 +71,15 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
     let status = response.head.status();
     let fields = response.head.headers_mut();
     if !public.prefix().is_empty() {
-        // A caching proxy may pass on a prefix that its client has made up.
+        // A caching proxy may forward a prefix that its client made up. `Vary` stops that proxy from serving the result to other clients.
         fields.append(VARY, HeaderValue::from_static("x-forwarded-prefix"));
     }
     if settings.mirror.is_some() {
         links.map_fields(fields);
     } else if settings.rewrite_location {
         map_field(fields, &LOCATION, |location| {
-            // An application that writes a whole URL or the prefix knows its public address.
+            // Leave a `Location` unchanged if it is an absolute URL or already has the prefix. The application then knows its public
+            // address.
             let lacks_prefix = location.starts_with('/') && public.strip_prefix(location).is_none();
             links.map(location).filter(|_| lacks_prefix)
         });

@@ -51,7 +51,8 @@ impl MirrorService {
         let mut response = bodies.origins.send(request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(HadBody);
         let fields = &mut response.head.headers;
-        // A commit that copies a file needs its Xet hash, and only a client with a login of its own can commit.
+        // Show Xet hashes to a client with its own credentials. Only such a client can commit, and a commit that copies a file needs the
+        // file's Xet hash.
         let may_commit = request.headers.contains_key(AUTHORIZATION);
         if !may_commit
             && response.head.status.is_success()
@@ -64,7 +65,7 @@ impl MirrorService {
         }
         let result = CacheResult::bypass(Forward::Bypass, Reason::Method);
         let mut response = ProxyResponse::pass_through(bodies, request, response, result);
-        // The session may be that of the route's credentials.
+        // Remove cookies, because they may belong to a session of the route's credentials, not the client's.
         response.head.headers_mut().remove(SET_COOKIE);
         Ok(response)
     }

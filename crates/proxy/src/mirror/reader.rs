@@ -105,7 +105,8 @@ impl OwnReader<'_> {
             method,
             fields,
         );
-        // It begins at this member, and may go to the one that has sent the client's request.
+        // Remove `Via`, because this is a new request from this member. It may go to the member that forwarded the client's request, and
+        // must not look like a loop there.
         request.headers.remove(VIA);
         request.client.is_member = false;
         request.client.takes_mapped = false;
@@ -186,7 +187,7 @@ pub(super) async fn read_body(
         let bytes = bytes?;
         left = left.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;
         take(&bytes);
-        // A long body must not hold up the thread's other clients.
+        // Yield regularly, so that a long body does not delay the thread's other clients.
         tokio::task::coop::consume_budget().await;
     }
     Ok(())

@@ -23,7 +23,8 @@ const SLOW_COMPUTE_TIME: Duration = Duration::from_millis(50);
 const LAG_FACTOR: u32 = 10;
 /// Maximum age up to which a result that was slow to compute may be reused after the cache's contents change.
 const MAX_LAG: Duration = Duration::from_secs(10);
-/// Maximum time for which a result is reused. The stored responses that it was computed from may become too stale to serve.
+/// Maximum time for which a computed result is reused. Results must expire, because the stored responses behind them may become too stale
+/// to serve.
 const MAX_AGE: Duration = Duration::from_mins(1);
 /// The maximum time for which a cluster member reuses a result. It is short, because a member does not see the stores
 /// and evictions of the others.
@@ -41,8 +42,8 @@ pub(super) struct RecentAnswers {
     /// Package index pages generated from artifact records. A `None` value means that the service's last page is sufficient, or that the
     /// package is unknown.
     pub(super) pages: RecentResults<Option<Response<Bytes>>>,
-    /// The versions of package index pages to which no kept (eviction-protected) file was added, so that they are not parsed again. The
-    /// value is `false` if a kept file was skipped because it is not cached for the client.
+    /// The package index page versions that were served without adding any kept (eviction-protected) file. They are remembered to avoid
+    /// parsing them again. The value is `false` if a page lacks a kept file that is not cached for the client.
     pub(super) whole_pages: BoundedTable<bool, 8192>,
 }
 
@@ -151,7 +152,8 @@ impl<V: CacheableResult> RecentResults<V> {
         } else {
             Duration::ZERO
         };
-        // After that time, a lookup may have been given up.
+        // If the computation took `DISK_TIMEOUT` or longer, a cache lookup may have timed out. The result may then be incomplete, so reuse
+        // it only briefly.
         let max_age = if spent < DISK_TIMEOUT { max_age.max(lag) } else { lag };
         if let Some(revision) = revision.filter(|_| !max_age.is_zero()) {
             let made = Instant::now();

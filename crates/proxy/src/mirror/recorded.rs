@@ -41,7 +41,8 @@ impl<'a> RecordReader<'a> {
         let repository = subject.repository;
         let version = subject.version;
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
-        // A member that has just returned may not know yet that an import has moved a branch.
+        // Use the records only if this member is up to date. A member that has just rejoined may not know yet that an import has moved a
+        // branch.
         if let Some(members) = &reader.mirrors.origins.members
             && source.has_records()
             && !Box::pin(members.is_current()).await
@@ -59,7 +60,8 @@ impl<'a> RecordReader<'a> {
     ) -> Option<Self> {
         let place = Place { host: None, path: model.files_path() + "main/file", query: None };
         let records = Self::load(reader, &place).await.filter(|_| reader.host.is_none())?;
-        // `NAME.git` has the subject `NAME`, but the client's rights were not checked for that name.
+        // Require the names to match. A request for `NAME.git` loads the records of `NAME`, but the client's access was not checked for
+        // `NAME`.
         let asked: Vec<_> = percent_decode_str(&model.full_name()).collect();
         asked.eq_ignore_ascii_case(records.name.repository.as_bytes()).then_some(records)
     }
@@ -81,7 +83,7 @@ impl<'a> RecordReader<'a> {
     pub(super) async fn version(&self, version: &str) -> Option<&StoredRecord> {
         let record = self.all().into_iter().find(|record| record.artifact.version == version)?;
         let mut files: Vec<_> = record.artifact.chosen_files().collect();
-        // A gated model gives everybody its README, and hides the digests of the rest.
+        // Check access with the largest files. A gated model lets all clients read its README, but hides the digests of the other files.
         files.sort_by_key(|file| std::cmp::Reverse(file.size));
         files.truncate(if record.reason == RecordReason::Imported {
             MAX_ACCESS_CHECK_FILES
@@ -121,7 +123,7 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Serves an imported file that is requested by the path that it had on the exporting site. Lock files created there still contain such
-    /// paths.
+    /// paths. `selection` holds the client's range and conditional headers.
     pub(super) async fn serve_moved_file(
         &self,
         place: &Place,
@@ -209,7 +211,8 @@ impl<'a> RecordReader<'a> {
                 .map(Arc::new)
         };
         let mirrors = self.reader.mirrors;
-        // Between two outages, a client of another member may have moved a tag.
+        // Unless the mirror is offline, a cluster member reuses only results that were slow to compute. A client of another member may have
+        // moved a tag between two outages.
         let reuse = mirrors.reuse_policy(self.reader.client.is_offline()).allow_lag_if_slow();
         mirrors
             .recent

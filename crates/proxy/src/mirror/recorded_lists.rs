@@ -8,7 +8,7 @@ use quick_cache::unsync::Cache;
 use straightway_mirrors::{ListedFile, SortedFiles};
 use tokio::time::Instant;
 
-/// The minimum length of a list that is remembered. A shorter document is cheap enough to make for each request.
+/// The minimum size of a file list document that is cached. A shorter document is cheap enough to generate for each request.
 const MIN_DOCUMENT_BYTES: usize = 16 << 10;
 /// The memory limit for all cached file lists. It is enough for the 200,000 files that a bundle can have.
 const MAX_BYTES: u64 = 64 << 20;

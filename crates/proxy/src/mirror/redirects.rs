@@ -11,7 +11,7 @@ const MAX_BODIES: usize = 1024;
 /// How long a cached redirect target is reused, unless its server rejects it earlier.
 const REDIRECT_TTL: Duration = Duration::from_mins(10);
 
-/// The last redirect for each body, path and set of credentials.
+/// Caches the URL to which the service last redirected a download, per body version, path and set of credentials.
 #[derive(Debug, Default)]
 pub(super) struct BodyRedirects(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
 

@@ -30,7 +30,7 @@ impl OwnReader<'_> {
             .header(CACHE_CONTROL, "private, no-cache")
             .header(CONTENT_LENGTH, "0");
         let mut response = to_stale_response(self.client, redirect.body(String::new()).ok()?);
-        // Set last, because a new response takes a location for a path at the origin.
+        // Set `Location` after building the response, because the constructor would treat it as a path on the origin.
         let location = format!("{}{moved}", route.settings.path);
         response.head.headers_mut().insert(LOCATION, location.try_into().ok()?);
         Some(response)
@@ -56,7 +56,7 @@ impl OwnReader<'_> {
     }
 
     async fn model_with_alias(self, request: &HubRequest) -> Option<HubRepository> {
-        // A name with records is never redirected, so there is no loop.
+        // Never redirect a name that has its own artifact records. Every redirect target has records, so redirects cannot loop.
         let asked = RecordReader::load_for_model(self, &request.repository)
             .await
             .filter(|records| records.all().is_empty())?;
@@ -64,7 +64,8 @@ impl OwnReader<'_> {
         if versions.is_empty() {
             return None;
         }
-        // The hub may have given the name to another repository.
+        // The hub may have reassigned the alias to another repository. So redirect only to a model that has the commit that the hub last
+        // reported, if any.
         let last = Box::pin(self.resolve_stored_revision(request)).await;
         for (name, version) in versions.into_iter().rev() {
             let records = RecordReader::load_for_model(self, &HubRepository::named(&name)).await?;

@@ -92,7 +92,7 @@ impl DeniedLogins {
                     self.standing_in.insert(form, keys);
                 }
             }
-        // A response that must not be stored may be a login page.
+        // A `no-store` response does not count as a success, because it may be a login page.
         } else if matches!(status.as_u16(), 200 | 304)
             && !ResponseDirectives::of(fields, &[]).no_store
         {
@@ -101,7 +101,7 @@ impl DeniedLogins {
                 self.served.insert(scope, sent);
             }
             for (other, denied) in self.standing_in.remove(form).unwrap_or_default() {
-                // A `HEAD` stores nothing that could take its place.
+                // Remove the denied user's response only after a `GET`, because a `HEAD` stores no response that could replace it.
                 if other != key && denied < sent && request.method == Method::GET {
                     cache.invalidate_stale(&other, true).await;
                 }

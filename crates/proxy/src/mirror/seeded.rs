@@ -49,7 +49,7 @@ async fn imported_len(
     let at = request.original.path_and_query.clone();
     let request = Arc::new(keys::build_request(mirrors, request, at, body, Method::HEAD, fields));
     let bodies = &mirrors.bodies;
-    // A body that is being fetched was not imported, and this must not wait for it.
+    // Skip a body that is being fetched. It was not imported, and the lookup below must not wait for the download.
     if bodies.in_flight.contains(request.key())
         || bodies.origins.members.is_none() && !bodies.store.may_hold(request.key())
     {

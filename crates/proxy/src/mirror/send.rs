@@ -19,7 +19,7 @@ use crate::upstream::{
 
 /// Where a request goes.
 pub(super) enum RequestDestination {
-    /// To the route's origins.
+    /// The request goes to one of the route's configured origins.
     Origin(Target),
     Url(Uri),
 }
@@ -89,7 +89,7 @@ impl<'a> ServiceCall<'a> {
                 Ok(followed) if self.may_refuse_head(&followed) => {
                     is_head_refused = followed.response.status().is_client_error();
                 }
-                // Some servers close the connection.
+                // Fall back to `GET`, because some servers close the connection when they receive a `HEAD`.
                 Err(OriginError::Broken(_) | OriginError::Unreachable(_)) => {}
                 answer => return answer,
             }
@@ -113,11 +113,11 @@ impl<'a> ServiceCall<'a> {
     fn may_refuse_head(&self, followed: &FollowedResponse) -> bool {
         let response = &followed.response;
         let status = followed.response.status();
-        // An error in the service's own terms, such as the hub's `X-Error-Code`, comes from code that has looked for the file.
+        // A service-specific header, such as the hub's `X-Error-Code`, shows that the server accepted the `HEAD` and looked for the file.
         let of_preset = self.request.preset().map_or(&[][..], |preset| preset.about().kept_headers);
         StatusClass::from_status(status) != StatusClass::Found
             && !matches!(status.as_u16(), 408 | 412 | 429 | 503 | 504)
-            // Other servers are sent a `GET` anyway.
+            // After a redirect to another server, the request was already sent as a `GET`.
             && !followed.has_left
             && response.extensions().get::<NoToken>().is_none()
             && !of_preset.iter().any(|name| response.headers().contains_key(*name))
@@ -140,7 +140,7 @@ impl<'a> ServiceCall<'a> {
         {
             let answer =
                 Box::pin(self.follow(destination, Some(&link), method, sent.clone())).await;
-            // The link may have expired, be for one use, or be that of a backup origin.
+            // If the cached link is refused, request a new one. The link may have expired, be single-use, or belong to a backup origin.
             let status = answer.as_ref().map(|followed| followed.response.status().as_u16());
             if !matches!(status, Ok(400..=404 | 410) | Err(OriginError::Forbidden(_))) {
                 return answer;
@@ -172,7 +172,8 @@ impl<'a> ServiceCall<'a> {
         let send = |fields| self.send_once(destination, lfs_link, method, fields);
         let mut response =
             self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
-        // A registry that stands in for the centre ignores `ns`, and would send its image of the same name.
+        // Require that the response came from a Straightway node. A plain registry in place of the upstream mirror ignores the `ns`
+        // (registry host) parameter, and would send its own image of the same name.
         if matches!(at_centre, Some(RequestDestination::Origin(_)))
             && response.status().is_success()
             && !has_passed_node(response.headers())

@@ -30,7 +30,8 @@ use crate::route::IndexPage;
 const MAX_FAMILIES: usize = 8192;
 const MAX_INDEXES: usize = 32;
 const MAX_VERSIONS: usize = 32 * 1024;
-/// Number of change counters. Each family (a group of indexes that may list the same files) is hashed to one counter.
+/// Number of counters that signal changes to package indexes. Each family (a group of indexes that may list the same files) is hashed to
+/// one counter.
 const FAMILY_COUNTERS: usize = 4096;
 /// Maximum path length of a tracked package index, in bytes.
 const MAX_TARGET_BYTES: usize = 256;
@@ -51,7 +52,7 @@ pub(crate) struct VersionTables {
     pub(super) links: BoundedTable<(), MAX_FAMILIES>,
     /// The files with signed links that a recheck has found to be still listed in the origin's index.
     pub(super) confirmed: BoundedTable<(), MAX_FAMILIES>,
-    /// The files that the latest version of each index lists, and that change together with the index.
+    /// For each package index, the files that its latest version lists and that change together with it. These are not cluster members.
     pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
     /// The indexes in each family (a group of indexes that may list the same files), most recently served first.
     families: BoundedTable<Vec<Arc<ServedIndex>>, MAX_FAMILIES>,
@@ -73,8 +74,8 @@ pub(super) struct NotedIndex {
     pub(super) is_new: bool,
     /// The entry for the served index. The reference dies when [`VersionTables`] drops that entry.
     pub(super) index: Weak<ServedIndex>,
-    /// Watches that detect when a different index or index version is served for the same files. There is one per family (a group of
-    /// indexes that may list the same files) that contains this index.
+    /// One watch for each family (a group of indexes that may list the same files) of this index. A watch detects when another index or
+    /// index version is served in that family.
     pub(super) watches: Vec<ChangeWatch>,
     /// The time until the other members must be notified again that this index is in use. `None` outside a cluster.
     pub(super) next_note: Option<Duration>,
@@ -83,7 +84,7 @@ pub(super) struct NotedIndex {
 /// What a version of an index says about a file.
 #[derive(Debug, Clone)]
 pub(super) enum IndexFinding {
-    /// The index lists the file. `query` is a hash of the query in its link.
+    /// The index lists the file. `query` is a hash of the query string in the link to the file.
     Listed {
         digest: Option<String>,
         query: Option<[u8; 16]>,
@@ -191,7 +192,8 @@ impl VersionTables {
             let all =
                 members.other_ids().into_iter().map(|id| members.call_member(id, call.clone()));
             drop(timeout(NOTIFY_TIMEOUT, join_all(all)).await);
-            // Only now, so that no other client gets the index before the members know of it.
+            // Mark the index as reported only after the calls, so that no concurrent client gets the index before the other members know of
+            // it.
             noted.is_new = self.reported.get((id, note.is_stale)).is_none();
             self.reported.insert((id, note.is_stale), ());
         }
@@ -237,7 +239,8 @@ impl VersionTables {
         let known = former
             .filter(|(known, _)| *known == tag && (validator.is_some() || !note.is_from_origin))
             .map(|(_, since_ms)| since_ms);
-        // After a restart, only its age tells which files are older. It may be rounded up.
+        // After a restart, only `Age` shows when a cached index was fetched, and so which files are older than the index. Subtract a
+        // second, because `Age` may be rounded up.
         let age = note.age_seconds.filter(|_| former.is_none() && !note.is_from_origin);
         let age_ms = age.unwrap_or_default().saturating_sub(1).saturating_mul(1000);
         let since_ms = known.unwrap_or_else(|| now_ms().saturating_sub(age_ms));
@@ -248,7 +251,7 @@ impl VersionTables {
         let is_stale = note.is_stale;
         let first_of =
             |family: &String| self.families.get((reader, family.as_str()))?.0.into_iter().next();
-        // The same one stays, so that it changes nothing for those who remember its files.
+        // Reuse the existing entry if the index is unchanged, so that the remembered responses for its files stay valid.
         let same = note.families.first().and_then(first_of);
         let same = same
             .filter(|first| (first.id, first.is_stale) == (id, is_stale) && first.page == *page);

@@ -83,7 +83,8 @@ impl MirrorService {
 
     /// The number of running background tasks, including those of the cache.
     pub(crate) fn background_tasks(&self) -> usize {
-        // Twice, because a task of one kind may start one of the other kind and end between two readings.
+        // Count twice. A task of one kind may start a task of the other kind and finish between the reads of the two counters, so a single
+        // count could miss both.
         let count = || self.bodies.background.running() + self.lessons.tasks.running();
         count().max(count())
     }

@@ -76,7 +76,7 @@ impl MirrorService {
                 located.set_listing(listing);
             }
             let mut response = self.visit(client, preset, located, StepSource::Cache).await?;
-            // The right that a signed link gives ends by itself.
+            // Do not reuse the response for a link that may be signed, because access through a signed link expires.
             let may_be_signed = !watches.is_empty() && client.uri.query().is_some();
             if ties.duty.is_some() || may_be_signed {
                 AnswerBasis::prevent_reuse(&mut response);
@@ -93,7 +93,8 @@ impl MirrorService {
                 let note = IndexNote::new(client, ties.describes, page, &response);
                 let members = self.origins.members.as_ref();
                 if let Some(noted) = self.versions.record_served(note, members).await {
-                    // Of several families, the tables could forget one unnoticed.
+                    // Do not reuse an index that belongs to several families (index groups), because the tables could evict one of those
+                    // families unnoticed.
                     if noted.watches.len() > 1 {
                         AnswerBasis::prevent_reuse(&mut response);
                     } else if let Some(basis) = AnswerBasis::get_mut(&mut response) {
@@ -148,7 +149,7 @@ impl MirrorService {
                     return Ok(entry);
                 }
             }
-            // Until the new version is stored, clients would get the former one. This lookup waits for that.
+            // Look the index up again to wait until its new version is stored. Until then, clients would still get the previous version.
             rule = LifetimeRule::Since(began_ms);
         }
         let Some(search) = search() else { return Ok(None) };
@@ -207,7 +208,7 @@ impl MirrorService {
             let source = StepSource::Origin;
             let (request, at) = page_request(client, route_and_credentials(client).1, page)?;
             let (visit, _) = MirrorVisit::new(self, &request, preset, *at, source.clone());
-            // Past the cache, because other clients hold the links of the stored page.
+            // Bypass the cache, so that the stored page is not replaced while other clients still use its links.
             match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
                 Ok(answer) if answer.head.status() == StatusCode::OK => {
                     let search = preset.search_in(&page.path, &located.place.path, wanted)?;
@@ -285,7 +286,7 @@ impl MirrorService {
         let target = &client.original.path_and_query;
         let signature = target.query().filter(|query| digest.is_some() || looks_signed(query));
         let link_id = signature.and_then(|signature| {
-            // The index may have been signed anew since this client has got it.
+            // Remember each link that the index has listed, because the index may have new signatures since this client received it.
             let key = (route_and_credentials(client), target.as_str(), &index.page.path, &digest);
             if query == Some(fingerprint(signature)) {
                 self.versions.links.insert(key, ());
@@ -505,7 +506,7 @@ impl MirrorService {
         let preset = client.preset().ok_or(ReadFailure::Unavailable)?;
         let visit = self.visit(&request, preset, *located, StepSource::Cache);
         let mut index = Box::pin(visit).await?;
-        // What is made from it depends on the index that the client has got.
+        // Do not reuse a response generated from this index, because it depends on which index version the client has received.
         AnswerBasis::prevent_reuse(&mut index);
         match index.head.status() {
             StatusCode::OK => Ok(index),
@@ -552,7 +553,7 @@ fn internal_request(
 ) -> Option<Arc<ProxyRequest>> {
     let mut fields = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
     fields.extend(credentials.map(|login| (AUTHORIZATION, login.clone())));
-    // This thread reads the bytes, and must not touch the mapping.
+    // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
     let info = ClientInfo { takes_mapped: false, is_member: false, ..client.client.clone() };
     let route = client.route.clone();
     let host = client.client_url().0;

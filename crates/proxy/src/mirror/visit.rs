@@ -118,7 +118,7 @@ impl MirrorService {
             if let Some(response) = answer_without_origin(request, false) {
                 return Ok(response);
             }
-            // Another member asks for single steps, which the cache answers.
+            // Skip this check for another member, which only requests individual cache entries.
             if !request.client.is_member && self.is_about_own_model(request).await {
                 return self.answer_own_model(request, None, source).await;
             }
@@ -247,7 +247,8 @@ impl<'a> MirrorVisit<'a> {
             .is_member
             .then(|| MirrorStep::from_member_headers(&client.headers, &mut located));
         let is_at_origin = located.elsewhere.as_ref().is_none_or(|url| client.route.is_origin(url));
-        // The index that has to link to a file may need them too.
+        // Keep the credentials for a file on another host if the origin's index must link to that file, because reading the index may
+        // require them.
         let mut credentials = preset
             .credentials(&as_client(client, ""))
             .filter(|_| is_at_origin || located.needs_link);
@@ -284,7 +285,8 @@ impl<'a> MirrorVisit<'a> {
             MirrorStep::Name => self.fetch_named_body(first).await?,
             _ => first,
         };
-        // A newer file for everybody would take the place of its name, without any change of that.
+        // Do not reuse a mutable file that was found through its public name entry. A newer anonymous copy would supersede that entry
+        // without changing it.
         let resource = self.mirrored.resource();
         if matches!((step, resource.form), (MirrorStep::Name, Form::File))
             && resource.class == Class::Revalidate
@@ -296,7 +298,7 @@ impl<'a> MirrorVisit<'a> {
         if matches!(self.mirrored.form(), Form::Document(_)) {
             fields.append(VARY, HeaderValue::from_static("accept, authorization"));
         }
-        // For the caches between the node and the client.
+        // Mark an authenticated response as `private`, so that caches between the node and the client do not share it.
         if self.mirrored.credentials.is_some() {
             fields.append(CACHE_CONTROL, HeaderValue::from_static("private"));
         }
@@ -393,7 +395,8 @@ impl<'a> MirrorVisit<'a> {
         holds.then_some((anonymous?.step.clone(), response))
     }
 
-    /// Returns the cached body that the headers in `named` identify, if they grant access to it.
+    /// Returns the cached shared body that the response headers `named` identify by `ETag` or digest. Returns `None` if the body is not
+    /// cached, or if those headers do not grant access to it.
     async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(BodyName::from_headers(named)?);
         let body = self.find_stored(MirrorRequest { step, ..self.mirrored.clone() }, false).await?;
@@ -425,7 +428,7 @@ impl<'a> MirrorVisit<'a> {
         if may_be_stale && response.result.served == Served::Hit {
             response.override_result(Served::Stale, Reason::OriginError);
         }
-        // Another member says with 504 that it has none.
+        // Treat an outage status as a miss, because another member returns 504 if it has no cached response.
         (!is_outage(response.head.status())).then_some(response)
     }
 
@@ -454,7 +457,7 @@ impl<'a> MirrorVisit<'a> {
     }
 
     fn step_request(&self, mirrored: MirrorRequest, fields: HeaderMap) -> ProxyRequest {
-        // A name is stored as the response to a `GET`.
+        // Always request a name entry with `GET`, even for a client's `HEAD`, because it is cached as a `GET` response.
         let is_name = matches!(mirrored.step, MirrorStep::Name);
         let method = if is_name { Method::GET } else { self.client.method.clone() };
         let at = self.client.original.path_and_query.clone();
@@ -474,7 +477,8 @@ impl<'a> MirrorVisit<'a> {
             ),
         };
         self.client.map_public_conditions(&mut fields);
-        // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
+        // After a digest mismatch has aborted a download, ignore `Range` and send the whole file. A resuming client would otherwise keep
+        // its corrupt bytes.
         let was_wrong = |key: &str| self.mirrors.bodies.hints.has(key, UrlHint::WrongDigest);
         let is_checked = self.client.client.checks_no_digest
             && matches!(step, MirrorStep::Body(BodyName { digest: Some(_), len: Some(_), .. }));

@@ -71,7 +71,7 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn others(&self) -> Vec<PeerMember> {
         Vec::new()
     }
-    /// Whether a member may hold replicas of kept responses.
+    /// Whether the member is eligible to store replicas of kept (eviction-protected) responses.
     fn is_lasting(&self, _member: u64) -> bool {
         true
     }

@@ -52,7 +52,8 @@ const MAX_REMOVALS: usize = 16 * 1024;
 /// Pause between two attempts to remove a response.
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// How long a member may take to answer [`ProxyCall::Stripes`]. The origin's response is left unread meanwhile.
+/// Timeout for asking a member whether it can store slices of a large body ([`ProxyCall::Stripes`]). The origin's response stays unread
+/// during the wait.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for requesting a member's TLS certificate ([`ProxyCall::Certificate`]). It is short enough for two attempts within the connect
@@ -71,10 +72,10 @@ const MAX_FORMER_OWNER_MISSES: u64 = 256;
 /// Queries never stop entirely, because other members may have cached responses during a partition that this member did not notice.
 const MISSES_PER_OWNER_QUERY: u64 = 64;
 
-/// The response to [`ProxyCall::Stripes`].
+/// A member's offer to store slices of a large body that is spread across the cluster. It is the response to [`ProxyCall::Stripes`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StripeOffer {
-    /// The length of the member's slices.
+    /// The size in bytes of the slices into which the member splits large bodies.
     pub(crate) slice_len: u64,
     /// The maximum number of bytes of one body that the member can store.
     pub(crate) room_bytes: u64,
@@ -177,7 +178,7 @@ impl Peers {
         if misses >= MAX_FORMER_OWNER_MISSES && !misses.is_multiple_of(MISSES_PER_OWNER_QUERY) {
             return Vec::new();
         }
-        // A member was never the owner if one that has joined before it ranks higher.
+        // Skip a member if a higher-ranked member joined before it, because it can then never have owned the key.
         let mut earliest = u64::MAX;
         let mut members = self.cluster.ranking(key);
         members.retain(|member| {
@@ -223,7 +224,7 @@ impl Peers {
         let room = |offer: Option<StripeOffer>| {
             offer.filter(|offer| offer.slice_len == slice_len).map(|offer| offer.room_bytes)
         };
-        // `None` is the least.
+        // `None` sorts before `Some`, so one missing offer makes the minimum `None`.
         let least = offers.into_iter().map(room).min()??;
         Some((members, least))
     }
@@ -274,7 +275,7 @@ impl Peers {
     /// be abandoned before the origin timeout.
     pub(crate) async fn wait_for_owner_change(&self, key: &str, owner: u64) {
         loop {
-            // Before the check, so that a former owner can finish a transfer as long as it keeps sending.
+            // Sleep before the first check, so that a previous owner can finish a transfer as long as it keeps sending.
             sleep(OWNER_CHECK_INTERVAL).await;
             if self.cluster.keeper(key).is_none_or(|now| now.id != owner) {
                 return;
@@ -299,7 +300,8 @@ impl Peers {
     /// Adds the header that authenticates this node to the member `owner`. Returns the HTTP client to use, which verifies the identity of
     /// `owner`.
     ///
-    /// Without a valid proof, `owner` treats this node as a client. Its response then lacks [`APPLIED_INDEX_HEADER`], and is not used.
+    /// If authentication fails, `owner` treats this node as an ordinary client. The response then lacks [`APPLIED_INDEX_HEADER`], so this
+    /// node discards it.
     #[must_use]
     pub(crate) fn authenticate_to(
         &self,
@@ -424,7 +426,7 @@ async fn purge_with_retries(cluster: &dyn Membership, scope: PurgeScope, key: &s
 
 fn route_to(member: &PeerMember, route: &RouteSettings) -> Option<(u64, Route)> {
     let mut settings = RouteSettings::new(vec![address_of(member)?]);
-    // It waits for the origin itself.
+    // Allow extra time, because the member may itself have to wait for the origin.
     settings.response_timeout =
         route.response_timeout + route.connect_timeout + MEMBER_TIMEOUT_MARGIN;
     settings.stall_timeout = route.stall_timeout + MEMBER_TIMEOUT_MARGIN;

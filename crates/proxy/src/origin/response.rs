@@ -46,7 +46,8 @@ impl OriginResponse {
     ) -> Self {
         let (mut head, body) = response.into_parts();
         remove_hop_by_hop(&mut head.headers);
-        // It speaks of the sender's copy, and only a member is believed.
+        // Remove the verification header, because it describes the sender's copy. Trust its checksums only if the sender is a cluster
+        // member.
         let verdict =
             request.is_mirror_step().then(|| head.headers.remove(VERIFIED_HEADER)).flatten();
         let sums = owner.and(verdict).as_ref().and_then(RightSums::parse).map(Box::new);

@@ -133,7 +133,7 @@ impl OriginService {
         outgoing: &Request<RequestBody>,
         takes_head: bool,
     ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
-        // Copied here, because a future that holds a reference to a body could not be sent to another thread.
+        // Copy the request outside the future, because a future that borrows the request body would not be `Send`.
         let asked = self
             .members_for(request)
             .map(|members| (members, build_member_request(request, outgoing, takes_head)));
@@ -161,7 +161,7 @@ impl OriginService {
         let holders = self.members.as_ref()?.holders(&request.owner_key(), &request.route.settings);
         let directive =
             fields.get(CACHE_CONTROL).filter(|_| request.directives().only_if_cached).cloned();
-        // The member that has asked this one would take its own name for a loop.
+        // Remove `Via`. The request may go back to the member that forwarded it, which would find its own name there and report a loop.
         fields.remove(VIA);
         let outgoing =
             || request.to_member(&request.to_origin(method.clone(), fields.clone(), no_body()));
@@ -170,14 +170,15 @@ impl OriginService {
     }
 
     /// Asks the key's previous owners, from before this member joined or returned, for a fresh cached response. `outgoing` builds the
-    /// request as it would be sent to the origin.
+    /// request as it would be sent to the origin. With `takes_head`, only the headers are returned if the body is split across members.
     pub(crate) fn ask_former_owners<'a, F: Fn() -> Request<RequestBody>>(
         &'a self,
         request: &'a ProxyRequest,
         takes_head: bool,
         outgoing: F,
     ) -> impl Future<Output = Option<OriginResponse>> + use<'a, F> {
-        // A copy of a personal response would outlast a refusal that only this member has seen.
+        // Never fetch a user's private response from a previous owner. That copy would still exist after a refusal that only this member
+        // has seen.
         let members = self.members.as_ref().filter(|members| {
             !request.is_personal()
                 && !request.signs_in()
@@ -194,7 +195,7 @@ impl OriginService {
         }
     }
 
-    /// Asks one member after the other for a stored response.
+    /// Sends each request in `asked` to its member in turn, with `directive` as `Cache-Control`. Returns the first cached response found.
     async fn find_stored_on_members(
         &self,
         request: &ProxyRequest,
@@ -211,7 +212,7 @@ impl OriginService {
                 timeout(MEMBER_LOOKUP_TIMEOUT, answer).await.unwrap_or(Err(OriginError::TimedOut));
             if let Some(response) = answer.ok_or_log("a member's copy is unavailable").flatten() {
                 let response = OriginResponse::new(request, response, requested, Some(member.0));
-                // The transfer must not end because that member is not the owner.
+                // Clear `owner`. The sender does not own the key, so the check for a change of owner would otherwise abort the transfer.
                 return Some(OriginResponse { owner: None, ..response });
             }
         }
@@ -292,7 +293,8 @@ async fn ask_owner(
     };
     let mut response = sent?;
     if members.may_be_purged(response.headers_mut()) {
-        // The owner may have asked the origin for this client, who may then get another client's response.
+        // Save the cookies from the discarded response. The origin may have set them for this client, which may now get a response fetched
+        // for another client.
         request.own_fields.note_cookies(response.headers());
         return Ok(None);
     }

@@ -28,7 +28,7 @@ impl AnswerVerdict {
     ) -> Self {
         let (status, extensions) = match answer {
             Ok(head) => head,
-            // A service may end an access by no longer listing the file, or by a redirect to its login.
+            // A service may revoke a user's access by no longer listing the file, or by redirecting to its login page.
             Err(OriginError::NotLinked(_) | OriginError::Forbidden(_)) if request.is_personal() => {
                 return Self::Refusal;
             }
@@ -49,9 +49,10 @@ impl AnswerVerdict {
                 Self::Outage(Failure::Unreachable)
             }
             _ if matches!(status.as_u16(), 304 | 412 | 416) => Self::Unrelated,
-            // The keys of a mirror hold the credentials, except those of a body that names share.
+            // A mirror's cache keys include the credentials, so an error applies to the cached response. The exception is a body that
+            // several URLs or users share.
             class if request.is_mirror_step() => match class {
-                // A `HEAD` brings no body that could serve in the next outage.
+                // A successful `HEAD` does not replace the cached response, because it has no body to serve in the next outage.
                 StatusClass::Found if !is_head => Self::Successor,
                 _ if request.is_for_shared_body() => Self::Unrelated,
                 StatusClass::Missing => Self::Successor,

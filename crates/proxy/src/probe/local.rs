@@ -18,7 +18,7 @@ use crate::route::{KeyOwners, Route, Routes, place_of};
 
 use crate::store::responses::{ResponseStore, now};
 
-/// Maximum number of keys in one answer. They take about 200 bytes each.
+/// Maximum number of cache keys in the response to one inventory query. This bounds memory, because each key takes about 200 bytes.
 const MAX_KEYS: usize = 4_000_000;
 /// Maximum size of a body that [`Probe::Document`] reads.
 const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
@@ -95,7 +95,7 @@ impl LocalCache {
             else {
                 return;
             };
-            // The file of a package may be stored without a name.
+            // Count every key of a package mirror as a per-URL entry, because a package file may be stored without a separate name entry.
             let is_name = form == KeyForm::Name || !name.kind.has_blobs();
             if form == KeyForm::Blob
                 || is_for_unkept_names && (!is_name || self.store().is_kept_anywhere(key))
@@ -146,7 +146,7 @@ impl LocalCache {
                 std::borrow::Cow::from(key)
             }
         });
-        // The index alone answers for most bodies. The disk reads the other headers side by side.
+        // Most body probes need only the cache's index. Prefetch the headers for the other probes, so that the disk reads them in parallel.
         let known = probes.iter().zip(keys).map(|(probe, key)| {
             let len = if let Probe::Body { len, .. } = probe { *len } else { None };
             let whole = len.filter(|len| store.has_whole_body(&key, *len));
@@ -177,7 +177,8 @@ impl LocalCache {
     fn probe(&self, probe: &Probe, key: &str, is_full: bool) -> ProbeResult {
         let store = self.store();
         let max_len = if matches!(probe, Probe::Document(_)) { MAX_DOCUMENT_BYTES } else { 0 };
-        // The cache remembers only its last evictions, and only until it stops. After that, a name without its body is the trace.
+        // The cache remembers only recent evictions, and forgets them on restart. So also assume an eviction if the cache has been full and
+        // a name entry points to a missing body.
         let is_orphan = is_full && matches!(probe, Probe::Body { is_named: true, .. });
         let found =
             store.inspect(key, max_len).filter(|(entry, _)| entry.head.status() == StatusCode::OK);
@@ -224,7 +225,7 @@ fn key_substring_of(name: &ArtifactName) -> &str {
         .filter(|_| RecordKind::of(name.kind.about().name).is_some());
     let words =
         last_segment.unwrap_or_default().split(|letter: char| !letter.is_ascii_alphanumeric());
-    // A beginning may select by a registry or a namespace that the keys leave out.
+    // Use no filter for a name prefix, because it may match a registry or namespace that does not appear in the keys.
     words.max_by_key(|word| word.len()).filter(|_| !name.is_beginning).unwrap_or_default()
 }
 

@@ -69,7 +69,7 @@ pub enum CacheAnswer {
 pub struct HeldKeys {
     /// The host and the path of the mirror.
     pub route: String,
-    /// The repository's name, as the preset reads it from its paths.
+    /// The repository's name, as parsed from the URL paths in its keys.
     pub repository: String,
     /// The repository's keys, in no order.
     pub keys: Vec<StoredKey>,
@@ -172,7 +172,8 @@ impl ProbeResult {
             (probed.is_whole(), probed.is_found, probed.stored_bytes, probed.stored_ms())
         };
         let was_evicted = self.was_evicted || other.was_evicted;
-        // A newer version of a striped body may have few slices on each member.
+        // For a body spread across members, prefer the newer version even if it looks less complete, because each member may hold only a
+        // few of its slices.
         let is_better = if self.slices.is_some()
             && other.slices.is_some()
             && self.stored_ms() != other.stored_ms()

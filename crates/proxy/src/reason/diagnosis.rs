@@ -53,7 +53,8 @@ impl Reason {
     ) -> Self {
         let settings = &request.route.settings;
         let is_success = response.status.is_success();
-        // The node itself writes these directives, in a mirror and for what may be about a signature.
+        // Check whether the node added the directive itself. A mirror adds `no-store`, and `unkeyed_query` adds `private` to errors that
+        // may be caused by a URL signature.
         let is_own_word = match rule {
             NotStored::NoStore => {
                 let set = &settings.response_headers.set;
@@ -83,7 +84,7 @@ impl Reason {
     /// Returns the reason for a response that is uncacheable because of its status or the request method.
     pub(crate) fn for_status_or_method(request: &ProxyRequest, status: StatusCode) -> Self {
         match status.as_u16() {
-            // The answer of another member.
+            // Another member answers `only-if-cached` with a 504 if it has no cached response.
             504 if request.directives().only_if_cached => Self::NotYetStored,
             _ if StatusClass::from_status(status) == StatusClass::Outage => Self::OriginError,
             304 | 412 => Self::Conditional,
@@ -97,7 +98,7 @@ impl Reason {
     fn for_never_fresh(request: &ProxyRequest, response: &ResponseHead<'_>) -> Self {
         let policy = request.policy();
         let directives = ResponseDirectives::of(response.headers, &policy.targeted);
-        // The `no-cache` of a folder stands for the missing `ttl`.
+        // A folder origin sends `no-cache` only because the route has no `ttl`, so do not report `no-cache` as the reason.
         let is_folder = policy.default_lifetime.is_none()
             && matches!(request.route.settings.origins.first(), Some(OriginAddress::Folder(_)));
         if directives.no_cache == DirectiveScope::Everything && !is_folder {

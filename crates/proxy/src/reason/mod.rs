@@ -34,7 +34,7 @@ reasons! {
     NotYetStored = "not-yet-stored",
     /// The URL was cached, but only for different values of the request headers listed in `Vary`.
     NewVariant = "new-variant",
-    /// The response was stored in slices, and a wanted one was not among them.
+    /// The large response is cached in slices, but a slice needed for this request was missing.
     MissingSlice = "missing-slice",
     /// The lifetime of the stored response was over.
     Expired = "expired",
@@ -42,7 +42,7 @@ reasons! {
     NoLifetime = "no-lifetime",
     /// The response has `no-cache`, so it is revalidated before each use.
     NoCache = "no-cache",
-    /// The lifetime of the response is zero, or its `Age` has used it up.
+    /// The response was already stale when it arrived, because its lifetime is zero or does not exceed its `Age`.
     StaleOnArrival = "stale-on-arrival",
     /// The response has `no-store`.
     NoStore = "no-store",
@@ -78,9 +78,9 @@ reasons! {
     PassedOn = "passed-on",
     /// A mirror has made the response itself.
     OwnAnswer = "own-answer",
-    /// A mirror could not read the index that has the digest of the file.
+    /// A mirror could not verify the file, because it could not read the package index that lists the file's digest.
     Unverified = "unverified",
-    /// Another member of the cluster keeps the response, and this one relays it.
+    /// Another cluster member caches the response, and this node only relays it.
     OtherMember = "other-member",
     /// A purge happened while the response was being fetched, or another request is storing the same response.
     Superseded = "superseded",

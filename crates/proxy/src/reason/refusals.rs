@@ -80,7 +80,7 @@ impl RefusalTable {
         (routes == request.route.routes).then_some(refusal.reason)
     }
 
-    /// The last response with the key of this request, if it was not stored.
+    /// Returns why the last response for this request's cache key was not stored, or `None` if no reason is recorded.
     pub(crate) fn last(&self, request: &ProxyRequest) -> Option<UnstoredResponse> {
         let ((refusal, routes), age) = self.0.get(request.key())?;
         Some(UnstoredResponse {

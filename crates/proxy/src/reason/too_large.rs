@@ -30,7 +30,7 @@ impl TooLarge {
                 "a file of {} MiB or more is delivered but not stored, because the cache takes objects of up to {} MiB; --size {} would hold it, unless --max-object is set",
                 len.div_ceil(1 << 20),
                 limit >> 20,
-                // A body of unknown length may take only a quarter.
+                // Double the suggestion if the lower limit applied, because a body of unknown length may fill only a quarter of the cache.
                 size_to_hold(len.saturating_mul(if limit > capacity / 2 { 1 } else { 2 })),
             );
         }

@@ -29,9 +29,9 @@ impl ProxyRequest {
         let listing = mirrored.located.listing.as_ref()?;
         let requested_ms = head.times().requested.unix_ms();
         match listing.rule {
-            // Its name is judged in its place.
+            // Skip a shared body, because the name entry that points to it is compared with the index instead.
             _ if matches!(mirrored.step, MirrorStep::Body(_)) => return None,
-            // After a purge that this member may have missed.
+            // The index must not override a required revalidation, which follows a purge that this member may have missed.
             _ if head.freshness().must_validate() => return None,
             LifetimeRule::Stored => return Some(IndexStanding::Bound),
             LifetimeRule::Since(ms) => {
@@ -49,10 +49,12 @@ impl ProxyRequest {
             Some((listed, stored)) if listed == stored => {
                 (listing.rule == LifetimeRule::Listed).then_some(IndexStanding::Bound)
             }
-            // An index that is older than a file says nothing about it.
+            // The digests differ. Ignore that if the cached file is newer than the index, because the index then describes an earlier
+            // version.
             Some(_) => (requested_ms <= since_ms).then_some(IndexStanding::Replaced),
             None => {
-                // Without a validator, each change of an index would cost all of its files.
+                // Revalidate only if that is cheap. Files without a validator would all be downloaded again after every change to the
+                // index.
                 let is_cheap = head.status() != StatusCode::OK
                     || fields.contains_key(ETAG)
                     || fields.contains_key(LAST_MODIFIED);

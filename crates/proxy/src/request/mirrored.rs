@@ -131,7 +131,7 @@ impl BodyName {
 }
 
 impl MirrorRequest {
-    /// What the preset knows about the requested resource.
+    /// The mirror's classification of the requested resource, such as how it is stored and whether it can change.
     pub(crate) fn resource(&self) -> &Resource {
         &self.located.resource
     }

@@ -82,7 +82,8 @@ pub struct ProxyRequest {
     pub(crate) mirrored: Option<Box<MirrorRequest>>,
     /// The request's role in reading a striped body (one spread across cluster members). Ordinary clients cannot set it.
     pub(crate) stripe: StripeRole,
-    /// Whether only stored and verified slices may answer the request, because its reader does not check their bytes.
+    /// Whether the request may be served only from cached slices that have passed the digest check. Set if the requester does not verify
+    /// the bytes itself.
     pub(crate) needs_verified: bool,
     /// Whether a member will read and verify the whole body before this ranged download completes. If so, this range request need not
     /// trigger hashing of the body.
@@ -140,7 +141,7 @@ impl ProxyRequest {
             path_and_query: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
             host: HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static("")),
         };
-        // Only changes and their invalidations look at it.
+        // Build the origin's URL only for methods other than `GET` and `HEAD`, because only the invalidations after a write use it.
         let uri = if matches!(method, Method::GET | Method::HEAD) {
             uri
         } else {
@@ -342,7 +343,7 @@ impl ProxyRequest {
     /// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` unless this is a mirror's request for a
     /// body with a known digest.
     pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
-        // The digest in a name is that of another response's body.
+        // Do not hash a name entry. It has no body, and its digest describes the shared body that it points to.
         self.mirrored.as_ref().filter(|mirrored| !matches!(mirrored.step, MirrorStep::Name))?;
         mirrored::hasher(fields, len)
     }
@@ -427,7 +428,8 @@ impl ProxyRequest {
             let settings = &self.route.settings;
             let mut forwarded = self.headers.clone();
             forwarded.insert(HOST, self.target.host.clone());
-            // A folder has the same files for all clients. A registry would make its links by these fields.
+            // Omit the `X-Forwarded-*` headers for folders and mirrors. A folder has the same files for all clients, and a registry would
+            // build its links from these headers.
             if settings.mirror.is_none()
                 && settings
                     .origins
@@ -517,7 +519,7 @@ impl ProxyRequest {
         *copy.uri_mut() = Uri::from(self.original.path_and_query.clone());
         *copy.extensions_mut() = request.extensions().clone();
         copy.headers_mut().insert(HOST, self.original.host.clone());
-        // A client may have sent fields with these names.
+        // Remove these internal headers first, because a client may have forged them.
         for name in [STRIPE_ROLE_HEADER, OPTIONAL_HEADER] {
             copy.headers_mut().remove(name);
         }

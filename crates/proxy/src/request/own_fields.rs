@@ -50,7 +50,7 @@ fn add_lines<'a>(
     field: &HeaderName,
     lines: impl IntoIterator<Item = &'a HeaderValue>,
 ) {
-    // Copies, because the originals are slices of the connection's read buffer.
+    // Copy the values, because the originals are slices of the connection's read buffer and would keep it alive.
     let copies = lines.into_iter().filter_map(|line| HeaderValue::from_bytes(line.as_bytes()).ok());
     let room = MAX_LINES - kept.len();
     kept.extend(copies.take(room).map(|line| (field.clone(), line)));

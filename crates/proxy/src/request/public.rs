@@ -31,8 +31,9 @@ impl ProxyRequest {
         })
     }
 
-    /// Makes the client's conditions in `fields` apply to the stored document, if its links must be rewritten. Removes dates and the tags
-    /// of other addresses, because a 304 could then confirm a copy with other links.
+    /// Translates the client's conditional headers in `fields` to match the cached document, if its links are rewritten to a public
+    /// address. Removes `If-Modified-Since` and any `ETag` issued for another address, because a 304 could otherwise confirm a copy with
+    /// the wrong links.
     pub(crate) fn map_public_conditions(&self, fields: &mut HeaderMap) {
         let Some(public) = &self.client.public_url else { return };
         let is_conditional =

@@ -41,7 +41,7 @@ impl Commit {
         let Description { sha, last_modified } = serde_json::from_slice(document).ok()?;
         let commit = Self::named(&sha)?;
         let date = last_modified.and_then(|date| date.parse::<Timestamp>().ok());
-        // s5cmd skips files from the future.
+        // Ignore a date in the future, because the S3 client s5cmd skips files with such a date.
         let stated = date
             .filter(|date| *date < Timestamp::now())
             .and_then(|date| u32::try_from(date.as_second()).ok());

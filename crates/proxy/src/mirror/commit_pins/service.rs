@@ -92,7 +92,8 @@ impl CommitPins {
         let now_ms = self.now_ms();
         let is_agreed =
             self.table.lock().get(name, now_ms).is_some_and(|pin| pin.is_agreed(now_ms));
-        // Before the confirmation, which would let retries renew a pin that only a minority holds.
+        // Require a majority here, before `confirm` runs. Otherwise the client's retries would keep renewing a pin that only a minority
+        // holds.
         if !is_agreed && !self.is_quorum(&holdings) {
             return Err(PinError::NoMajority);
         }

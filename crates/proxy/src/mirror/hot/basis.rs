@@ -17,7 +17,7 @@ const DERIVED_LIFETIME: Duration = Duration::from_secs(1);
 pub(in crate::mirror) struct AnswerBasis {
     /// The stored response that supplies the headers. `None` if the answer is *derived*, meaning that it may depend on any stored response.
     pub(super) head: Option<FreshSource>,
-    /// The response whose bytes the client gets, if it differs from `head`.
+    /// The stored response that supplies the body, if it is a different cache entry than `head`.
     pub(super) body: Option<FreshSource>,
     pub(super) watches: Vec<ChangeWatch>,
     /// Set if the response is a package index. Reusing the response must update the time when this index was last served.

@@ -62,8 +62,8 @@ thread_local! {
 pub struct MirrorHit {
     /// Whether the answer counts as a hit, and if not, why.
     pub result: CacheResult,
-    /// The kind of cache request that found the body, and whether that request had the client's credentials. `None` if there is no body
-    /// that could be fetched again from the origin.
+    /// The kind of cache request that found the body, and `true` if that request had the client's credentials. Needed to fetch the body
+    /// from the origin again. `None` if there is no such body.
     pub(super) step: Option<(MirrorStep, bool)>,
     pull: Option<Pull>,
 }
@@ -124,7 +124,8 @@ impl MirrorService {
             let hash = selector.url_hash();
             let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
             let answer = table.find(selector.table_hash(hash), fits)?;
-            // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
+            // Reuse the response only while this member is up to date with the cluster. Otherwise it could have missed an acknowledged
+            // purge of the response.
             let holds = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
                 && answer.routes == routes.load().number
                 && answer.soft_purges == self.store.soft_purges.update_count()
@@ -249,7 +250,8 @@ impl HotAnswer {
         };
         let store = &mirrors.store;
         let Some((valid_ms, status)) = hot::status_at(head, now) else { return false };
-        // Opening the name counts as its use. Otherwise the cache would evict it while its body is in demand.
+        // Reopen the entry with the headers to mark it as used. Otherwise the cache would evict that entry while its body is still in
+        // demand.
         if now.unix_ms() >= self.until_ms || store.find_again(known, None).is_none() {
             return false;
         }

@@ -45,7 +45,8 @@ impl<'a> RequestSelector<&'a [u8]> {
         let ProxyRequest { method, uri, original, headers, client, .. } = request;
         let selector = Self::new(method, uri, &original.host, headers, client.is_https)?;
         let token = client.shown_token.as_ref().map(HeaderValue::as_bytes);
-        // Each pull notes the name of its token.
+        // The pull statistics record the name of the client's token. So a response for a named token is reusable only if the selector
+        // contains that token.
         let is_told_apart = client.token_name.is_none() || token.is_some();
         (is_told_apart && !client.is_member).then(|| Self {
             authorization: token.or(selector.authorization),
@@ -61,7 +62,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         headers: &'a HeaderMap,
         is_https: bool,
     ) -> Option<Self> {
-        // Of several lines of `Accept`, as Docker sends them, a mirror reads the first.
+        // Allow only `Accept` to be repeated. Docker sends several `Accept` lines, and a mirror reads only the first.
         let repeated = headers.len() - headers.keys_len();
         let repeats_only_accept = || repeated + 1 == headers.get_all(ACCEPT).iter().count();
         if !matches!(*method, Method::GET | Method::HEAD)
@@ -89,9 +90,10 @@ impl<'a> RequestSelector<&'a [u8]> {
                 "authorization" => selector.authorization = Some(value),
                 "if-none-match" => selector.if_none_match = Some(value),
                 "if-modified-since" => selector.if_modified_since = Some(value),
-                // It can name any other field, which then does not count.
+                // Other `Connection` values can name any header as hop-by-hop, and the mirror would then ignore that header.
                 "connection" if !is("keep-alive") && !is("close") => return None,
-                // A mirror heeds only `only-if-cached`. pip sends the first of these for each page.
+                // These two values do not affect the response, because a mirror obeys only `only-if-cached`. pip sends `max-age=0` for
+                // every page.
                 "cache-control" if !is("max-age=0") && !is("no-cache") => return None,
                 "if-match"
                 | "if-range"

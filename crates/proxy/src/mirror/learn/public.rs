@@ -25,7 +25,7 @@ impl Lesson {
         let form = self.mirrored.form();
         let closed = ("closed", self.repository_key());
         let path = path_of(&self.request, &self.mirrored);
-        // The list of a hub says which files are absent, and no client of a registry expects a 404.
+        // Skip client errors for blobs. A hub's file list already shows which files are absent, and registry clients do not expect a 404.
         let is_useless = form == Form::Blob && self.status.is_client_error()
             || parse_header(&self.fields, &CONTENT_LENGTH) > Some(MAX_PREFETCH_BYTES);
         if is_useless || lessons.has_failed(&closed) {
@@ -84,7 +84,8 @@ impl Lesson {
         if !may_be_login_page {
             return bytes.is_some();
         }
-        // Only its bytes tell an index from a login page, which other users must not get in place of theirs in an outage.
+        // Compare the page with the authenticated copy, because only the content distinguishes an index from a login page. A stored login
+        // page would be served to other users in place of their index during an outage.
         let is_index = match self.reader().get_stored(path, MirrorStep::Whole).await {
             Some(response) => {
                 bytes.is_some()

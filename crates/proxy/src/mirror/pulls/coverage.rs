@@ -23,7 +23,8 @@ pub struct PullCoverage {
     runs: VecDeque<(u64, u64)>,
     /// Whether `runs` goes back to the node's very first start, so that no earlier pulls can be missing.
     pub(super) has_first_run: bool,
-    /// The time of the latest pull that was dropped from the full table.
+    /// The time of the most recent pull that was evicted because the statistics table was full. The statistics up to this time are
+    /// incomplete.
     forgotten_ms: Option<u64>,
     /// Maps each known member's ID to the time when it left the cluster, or to `None` if it was present at the last check. A member's pull
     /// counts are lost when it leaves.
@@ -31,8 +32,8 @@ pub struct PullCoverage {
 }
 
 impl PullCoverage {
-    /// Returns a timestamp such that any earlier pull is at least `length_ms` old, even if the clock has jumped. This is the lowest clock
-    /// reading in the last `length_ms` of uptime.
+    /// Returns the start of the last `length_ms` of uptime, so that any pull with an earlier timestamp is at least that old. If the clock
+    /// has jumped, this is the lowest clock reading in that period.
     ///
     /// Returns `None` if pulls since then may be missing from the statistics. `members` holds the current cluster members' IDs.
     pub fn cutoff_ms(&self, length_ms: u64, members: &[u64]) -> Option<u64> {

@@ -39,7 +39,7 @@ pub struct PullCount {
     pub last_ms: Option<u64>,
     /// The address of the latest client.
     pub last_address: Option<IpAddr>,
-    /// The name of the node's token that the latest client presented.
+    /// The name of the access token with which the latest client authenticated to this node.
     pub last_token: Option<String>,
     /// The latest clients, the newest first.
     pub clients: Vec<PullClient>,
@@ -52,7 +52,7 @@ pub struct PullCount {
 pub struct PullClient {
     /// The client's IP address.
     pub address: Option<IpAddr>,
-    /// The name of the node's token that the client presented.
+    /// The name of the access token with which the client authenticated to this node.
     pub token: Option<String>,
     /// The time of the client's last request, in milliseconds since 1970.
     pub last_ms: u64,
@@ -65,7 +65,7 @@ type VersionKey = (Cow<'static, str>, String, String);
 #[derive(Debug, Clone)]
 pub(super) struct Pull {
     version: VersionKey,
-    /// A hash of the path of a model's file.
+    /// For a model, the hash of the requested file's path. `None` for images and packages.
     file: Option<u64>,
     begins_download: bool,
     token_name: Option<Arc<str>>,
@@ -105,10 +105,10 @@ impl PullCount {
             .position(|client| client.address == address && client.token.as_deref() == token)
     }
 
-    /// Counts a pull, and moves its client to the front of the list. Returns whether the list has grown. A known client
-    /// causes no allocation.
+    /// Counts a pull, and moves its client to the front of `clients`. Returns whether that list has grown. Does not allocate if the client
+    /// is already listed.
     fn record(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
-        // Each pull of a model fetches many files, so only the one counts that was fetched first.
+        // One pull of a model fetches many files, so count only the downloads of one file: the first that was ever fetched.
         if pull.begins_download
             && pull.file.is_none_or(|file| *self.marker.get_or_insert(file) == file)
         {

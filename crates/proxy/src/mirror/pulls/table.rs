@@ -42,7 +42,7 @@ struct TableState {
     versions: HashMap<Arc<VersionKey>, CountedVersion, DefaultHashBuilder>,
     /// The versions whose counts are queued for appending to the statistics file, without duplicates.
     news: Vec<Arc<VersionKey>>,
-    /// The number of versions that were appended since the file was replaced.
+    /// The number of entries appended to the statistics file since it was last rewritten in full.
     appended: usize,
     coverage: PullCoverage,
     covered_until: Instant,
@@ -131,7 +131,7 @@ impl PullTable {
         self.state.lock().coverage.has_first_run = true;
     }
 
-    /// Waits until there may be something to [append](Self::append). It is cancel safe.
+    /// Waits until there may be new pull counts to [append](Self::append) to the statistics file. Cancel safe.
     pub async fn await_news(&self) {
         self.has_news.notified().await;
     }
@@ -141,9 +141,9 @@ impl PullTable {
         let bytes = std::fs::read(path)?;
         let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
         let mut saved: SavedCounts = serde_json::from_slice(lines.next().unwrap_or_default())?;
-        // Earlier releases have written only the first line.
+        // The second line is optional, because files from earlier releases have only the first.
         let coverage = lines.next().map(serde_json::from_slice::<PullCoverage>).transpose()?;
-        // A crash may have cut off the last one.
+        // Skip an unterminated last line, which a crash may have cut off.
         for line in lines.filter(|line| line.ends_with(b"\n")) {
             saved.extend(serde_json::from_slice::<SavedCounts>(line)?);
         }
@@ -185,7 +185,7 @@ impl PullTable {
             format!("{}\n{}\n", serde_json::to_string(&all)?, serde_json::to_string(&coverage)?);
         replace_file(path, text.as_bytes()).inspect_err(|_| {
             self.state.lock().saved_at = None;
-            // After a restart, the old file would say that no client has pulled since.
+            // Delete the outdated file. After a restart, it would wrongly show that there were no pulls since it was written.
             drop(std::fs::remove_file(path));
         })
     }
@@ -243,7 +243,8 @@ impl TableState {
 }
 
 impl CountedVersion {
-    /// Counts a pull. Returns whether the version must now be queued for appending to the file.
+    /// Counts a pull. Returns whether the version must now be queued for appending to the statistics file. `has_room` means that the file
+    /// is still short enough to append repeat pulls too.
     fn record(
         &mut self,
         pull: &Pull,

@@ -1,4 +1,4 @@
-//! The operations that an import or export asks of the member that holds a response.
+//! The operations that an import or export runs on the cluster member that stores a response.
 use serde::{Deserialize, Serialize};
 
 use super::error::TransferStream;
@@ -31,7 +31,7 @@ pub enum HolderCall {
     Check {
         /// The digest and length that the response must have. If `None`, any 200 response matches.
         file: Option<WantedFile>,
-        /// Whether the check counts as a use, which delays the response's eviction.
+        /// Whether the check marks the response as recently used, which delays its eviction.
         is_use: bool,
     },
     /// Read the response's body.

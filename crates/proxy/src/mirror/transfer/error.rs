@@ -22,7 +22,7 @@ pub enum TransferError {
         "the node has no mirror of the kind {0} for this host; start it with --mirror {0}=URL, or choose one with --url or --route"
     )]
     NoMirror(&'static str),
-    /// The named route is missing, or is no mirror of this kind.
+    /// The route with this name (first field) does not exist, or is not a mirror of the required kind (second field).
     #[error(
         "the bundle has artifacts of the kind {1}, but the node has no such mirror named {0:?}; check --route, and make a bundle for each kind"
     )]
@@ -33,7 +33,7 @@ pub enum TransferError {
         "{0} comes from a further index at {1:?}, and the node has no mirror there; add that route, or choose another one with --route"
     )]
     NoIndex(String, String),
-    /// Requests to this host do not reach the named route.
+    /// Requests to the host (second field) do not reach the chosen route (first field).
     #[error("requests to {1} do not reach the route {0:?}; name one of its hosts in --url")]
     OtherHost(String, String),
     /// The target route (first field) shares its cache entries with another route (second field), which would serve the imported files too.

@@ -1,6 +1,7 @@
 //! Stores, checks and reads one response for an import or export, on this node or on another member.
 //!
-//! That member computes the cache key itself, because keys include a keyed hash and only that member knows which secret it used.
+//! The member that stores the response computes its cache key, because keys include a keyed hash and only that member knows which secret it
+//! used.
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -92,7 +93,7 @@ impl ResponseHolders {
         call: HolderCall,
     ) -> BoxFuture<'a, Result<Option<FoundBody>, TransferError>> {
         Box::pin(async move {
-            // This member may have owned it when it was fetched.
+            // Try the local cache first, because this member may have owned the key when the file was fetched.
             if matches!(call, HolderCall::ReadAny { file: Some(_), .. })
                 && let Some(found) =
                     run(&self.mirrors, request, &call, stream::empty().boxed()).await?
@@ -101,7 +102,7 @@ impl ResponseHolders {
             }
             let found = self.send(self.owner_of(request), request, &call, None).await;
             let members = self.mirrors.origins.members.as_ref();
-            // A new owner may not have its replica yet.
+            // Try the other members that hold a copy, because a new owner may not have received its replica yet.
             if let Some(members) = members
                 && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
                 && !matches!(found, Ok(Some(_)))
@@ -171,7 +172,7 @@ impl ResponseHolders {
             let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx));
             let upload = StreamBody::new(frames.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
             let feeding = async move {
-                // If the member takes no more, its answer says why.
+                // Ignore a failed send. If the member stops reading the upload, its response gives the reason.
                 while let Some(bytes) = body.try_next().await?
                     && sender.send(bytes).await.is_ok()
                 {}

@@ -157,7 +157,7 @@ async fn find_any_variant(
     let seen_at = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
     let mut is_next = || skip.checked_sub(1).map(|fewer| skip = fewer).is_none();
     let exact = whole_response(request.key()).await.filter(|_| is_next());
-    // A blob has one key.
+    // A blob is stored only under its digest, not under the URL, so there are no other keys to search.
     if exact.is_some() || !request.key().starts_with(url) {
         return exact;
     }
@@ -241,7 +241,7 @@ fn check_capacity(
     let room = bodies.store.unkept_capacity();
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let why = if bytes > room {
-        // Twice the length leaves room for other objects.
+        // Suggest twice the required size, to leave room for other objects.
         let all = bytes.saturating_add(kept);
         let size = if all < 1 << 29 { format!("{}MiB", mib(2 * all)) } else { size_to_hold(all) };
         let beside = if kept > 0 {

@@ -73,7 +73,7 @@ impl MirrorSite {
         let mut of_kind = routes.iter().filter(is_of_kind);
         let mut host = operator.host.as_str();
         let route = if let Some(name) = &operator.route {
-            // No other route may stand in, because other clients can read it.
+            // Never fall back from the named route to another one, which different clients may be able to read.
             let route = of_kind.find(|route| **route.name() == **name);
             let route = route.ok_or_else(|| TransferError::NoRoute(name.clone(), kind.name()))?;
             if let Some(HostPattern::Exact(route_host)) = &route.settings.host
@@ -126,7 +126,7 @@ impl MirrorSite {
     /// Checks that no other route shares the cache entry for `request`. Such a route would expose the imported file to its own clients.
     pub fn require_own(&self, request: &ProxyRequest) -> Result<(), TransferError> {
         let located = request.mirrored.as_ref().map(|mirrored| &mirrored.located);
-        // The keys for other servers name their route.
+        // A file from a host other than the origin is never shared, because its cache key includes the route.
         let Some(located) = located.filter(|located| located.elsewhere.is_none()) else {
             return Ok(());
         };

@@ -25,7 +25,7 @@ const MAX_SAMPLES: u64 = 4096;
 /// The share of one or more imported files that one member would store.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileShare {
-    /// The bytes of the member's slices and whole files.
+    /// The total length of the slices and whole files that the member would store, in bytes.
     pub bytes: u64,
     /// The length to check against the member's maximum object size. 0 if no check is needed.
     pub object_len: u64,
@@ -53,7 +53,8 @@ impl ResponseHolders {
         shares
     }
 
-    /// The node that can check and read a file after [`Self::store`].
+    /// Returns the node on which [`Self::store`] puts the response head of a file of `len` bytes. Checks and reads of the file must go to
+    /// that node.
     pub fn head_holder(&self, request: &ProxyRequest, len: u64) -> Holder {
         if self.is_striped(request, len) {
             self.owner_of(request)

@@ -31,7 +31,7 @@ impl MirrorVisit<'_> {
             self.reader().request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
         match self.get(&Arc::new(request)).await {
             Ok(response) if response.head.status().is_success() => Ok(self.rewrite_links(response)),
-            // A record may stand in.
+            // Fall back to the normal handling, which may generate the document from an artifact record.
             _ => self.answer().await,
         }
     }

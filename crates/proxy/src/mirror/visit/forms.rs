@@ -29,7 +29,7 @@ impl MirrorVisit<'_> {
         let other = request_for_other_form(self.client, &self.mirrored)?;
         let path = NodePath { located: other.located.clone(), ..self.node_path() };
         for reader in self.reader().with_anonymous_fallback() {
-            // The client's conditions are about its own form.
+            // Omit the client's conditional headers, because they refer to the format that the client requested.
             let request =
                 self.request_for_client(reader, &path, MirrorStep::Whole, HeaderMap::new());
             if let Some(response) = reader.get_stored_for(request).await {
@@ -56,7 +56,7 @@ impl MirrorVisit<'_> {
         let preset = self.client.preset()?;
         let LocatedResource { place, target, .. } = &*self.mirrored.located;
         let is_offline = self.client.is_offline();
-        // The loss of a kept file stays an error.
+        // If a kept (eviction-protected) file is missing, report the error instead of hiding it behind a 404.
         if self.mirrors.store.is_kept_anywhere(&target.key) {
             return None;
         }
@@ -96,7 +96,7 @@ impl MirrorVisit<'_> {
         {
             return None;
         }
-        // Both forms may have the same validators, and a 304 would then leave the client with this one.
+        // Remove the validators. Both formats may have the same ones, so a later 304 would leave the client with the fallback format.
         for name in [ETAG, LAST_MODIFIED] {
             response.head.headers_mut().remove(name);
         }

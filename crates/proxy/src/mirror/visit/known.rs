@@ -1,4 +1,4 @@
-//! Answers a client from the cached responses for other URLs during an outage.
+//! During an outage, answers a request from responses that are cached under other URLs.
 //!
 //! Only responses that the client could have requested itself are read. A file list never grants access to a body, because a gated model
 //! shows its list to all clients. Access requires a name entry (a bodiless response that points to a shared body) for the same file, in any
@@ -80,7 +80,7 @@ impl MirrorVisit<'_> {
         if commit == former || Some(age) >= parse_header(stale, &AGE) {
             return None;
         }
-        // The records have chosen already.
+        // If the artifact records resolve this branch, they have already decided which commit to serve.
         if Box::pin(self.reader().recorded_commit(&hub, Some(&commit))).await.is_some() {
             return None;
         }
@@ -88,13 +88,13 @@ impl MirrorVisit<'_> {
         let pinned = HubRequest { revision: commit, ..hub };
         let named = self.name_in_commit(&pinned, &stored).await.ok()?;
         let paths = self.candidate_paths(&pinned, pinned.commit(), &stored);
-        // Also for `HEAD`, because the stale file is better than a name without bytes.
+        // Require a cached body even for `HEAD`, because the stale file is better than newer headers whose body is unavailable.
         self.stored_body(named, &paths).await
     }
 
     pub(super) fn mark_as_substitute(&self, mut response: ProxyResponse) -> ProxyResponse {
         response.override_result(Served::Stale, Reason::OriginError);
-        // The lifetime of another URL does not hold for this one.
+        // Replace `Cache-Control`, because the substitute's lifetime belongs to another URL.
         let directives =
             if self.mirrored.credentials.is_some() { "private, no-cache" } else { "no-cache" };
         response.head.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(directives));
@@ -172,7 +172,8 @@ impl MirrorVisit<'_> {
     }
 
     /// Finds a file's name entry (a bodiless response that points to a shared body) in the commit of `pinned`, or in another revision with
-    /// identical content. On failure, the error holds the response derived from the commit's file list, if that list is available.
+    /// identical content. `stored` lists the cached files as `REVISION/FILE`. The error holds the answer from the commit's file list, if
+    /// that list is available.
     async fn name_in_commit(
         &self,
         pinned: &HubRequest,
@@ -204,8 +205,8 @@ impl MirrorVisit<'_> {
         Err(Some(listed))
     }
 
-    /// Answers from the commit's file list for a file that is not cached for this client. Returns a 404 if the file is not listed. Answers
-    /// a `HEAD` only if the client may read another file in the repository.
+    /// Decides whether to send `listed`, the answer from the commit's file list, for a file that is not cached for this client. A 404 is
+    /// always sent. Other answers are sent only for `HEAD`, and only if the client may read one of the repository's `stored` files.
     async fn answer_from_file_list(
         &self,
         pinned: &HubRequest,
@@ -247,8 +248,8 @@ impl MirrorVisit<'_> {
         reader.keys(prefix).await.iter().filter_map(file).collect()
     }
 
-    /// Returns the paths to try for a file: first in `commit`, then in other revisions. Always includes the default branch, because its
-    /// cache entries may be on other members.
+    /// Returns the paths to try for a file: first in `commit`, then in the revisions of the locally cached files (`stored`). Always
+    /// includes the default branch, because its cache entries may be on other members.
     fn candidate_paths(
         &self,
         hub: &HubRequest,
@@ -289,7 +290,7 @@ impl MirrorVisit<'_> {
             return None;
         }
         let mut tried = BTreeSet::new();
-        // A tag without a digest means something only at its own URL.
+        // If there is no digest, try only the first path, because an `ETag` identifies content only at its own URL.
         let count = if name.digest.is_some() { paths.len() } else { 1 };
         for path in paths.iter().take(count) {
             let request = request(reader, path, MirrorStep::Body(name.clone()));

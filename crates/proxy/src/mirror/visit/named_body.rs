@@ -33,7 +33,7 @@ impl MirrorVisit<'_> {
                 let fields = named.head.headers_mut();
                 fields.remove(CONTENT_LENGTH);
                 let mut len = fields.remove(LENGTH_HEADER);
-                // Some clients refuse a file without a length, which the origin may not state.
+                // If the origin stated no length, take it from the cached body, because some clients refuse a file without a length.
                 if len.is_none() {
                     let body = Box::pin(self.stored_body_of(fields)).await;
                     len = body.and_then(|body| body.head.headers().get(CONTENT_LENGTH).cloned());

@@ -23,7 +23,8 @@ impl MirrorVisit<'_> {
     /// response to an anonymous request creates a public entry.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
         let stored = self.reader().get_stored(&self.node_path(), MirrorStep::Name).await?;
-        // A name that only answered a `HEAD` was not compared with the index.
+        // If the index lists a digest, require one in the entry too. An entry that was stored only to answer a `HEAD` was never checked
+        // against the index.
         let is_listed =
             self.mirrored.located.listing.as_ref().is_some_and(|listing| listing.digest.is_some());
         let lacks_digest = is_listed && !stored.head.headers().contains_key(DIGEST_HEADER);

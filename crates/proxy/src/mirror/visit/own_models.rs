@@ -73,7 +73,7 @@ impl MirrorService {
         Box::pin(async move {
             let preset = client.preset().ok_or(OriginError::OwnModel)?;
             let typed = as_client(client, "");
-            // A folder has no pointers of Git LFS, so `raw/` has the files themselves.
+            // Treat `raw/` paths as ordinary file requests, because an imported folder has no Git LFS pointer files.
             let file = preset.bound_path(&typed).or_else(|| file_of_raw(typed.path));
             let path = spelling::path(file.as_deref().unwrap_or(typed.path)).into_owned();
             let query = client.original.path_and_query.query().map(str::to_owned);
@@ -104,7 +104,7 @@ impl MirrorService {
 impl OwnModelVisit<'_> {
     async fn answer(&self, asked: &HubRequest) -> Answer {
         let records = RecordReader::load_for_model(self.reader, &asked.repository).await;
-        // Clients remember a 404, so records that cannot be read must not cause one.
+        // If the records cannot be read, fail instead of returning a 404, because clients cache a 404.
         let records =
             records.filter(|records| !records.all().is_empty()).ok_or(OriginError::OwnModel)?;
         let Some(model) = find_version(records.all(), &asked.revision) else {
@@ -124,7 +124,7 @@ impl OwnModelVisit<'_> {
                 return Ok(response);
             }
         }
-        // Another route to the same service has the same records, but may not have the files.
+        // Check that this route can read the model's files. Routes to the same service share their records, but may not share the files.
         records.version(&model.version).await.ok_or(OriginError::OwnModel)?;
         Ok(self.respond(hub_answer(model, asked, self.reader.client.route.xet_from())))
     }

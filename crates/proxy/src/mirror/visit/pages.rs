@@ -55,7 +55,7 @@ impl MirrorVisit<'_> {
         let located = &self.mirrored.located;
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records).map(Some));
-        // While the service is asked, a login may lose its access at any time.
+        // Allow a briefly outdated page only on an offline mirror. An online service may revoke the client's access at any time.
         let reuse = self.mirrors.reuse_policy(client.is_offline());
         let key =
             (records.result_cache_key(), self.request(MirrorStep::Whole, None).key().to_owned());
@@ -77,13 +77,13 @@ impl MirrorVisit<'_> {
         let whole = &self.mirrors.recent.whole_pages;
         let tag = fields.get(ETAG);
         let key = page_version(&records, &request, fields);
-        // A page may change within the second of its date.
+        // Trust an earlier result only if the page has an `ETag`, because `Date` cannot show a change within the same second.
         if tag.is_some() && whole.get(&key).is_some() {
             return None;
         }
         let reuse =
             if tag.is_some() { self.mirrors.reuse_policy(true) } else { ReusePolicy::default() };
-        // The client's own response may be a 304, or have no body.
+        // Read the page separately, because the response for the client may be a 304 or have no body.
         let sent = match reader.get_stored(&path, MirrorStep::Whole).await {
             None => reader.send(request).await?,
             Some(stored) => stored,
@@ -135,7 +135,8 @@ impl MirrorVisit<'_> {
         let last = Box::pin(self.last_page(None)).await;
         let has_page = last.is_some() || Box::pin(self.has_page_at_former_path()).await;
         let mut visible = records.all();
-        // The files of a private index may lie on a public host, under paths that only its page tells.
+        // Unless this client has a cached copy of the page, list only imported files. A private index may store its files on a public host,
+        // under paths that only its page reveals.
         visible.retain(|record| has_page || record.reason == RecordReason::Imported);
         for bytes in [last, imported].into_iter().flatten() {
             page = self.parse_page(page, bytes).await?;
@@ -220,7 +221,7 @@ impl MirrorVisit<'_> {
         for (record, file, path) in candidates {
             let link = format!("{base}{path}");
             if stored.get(&link) == Some(&true) && records.may_read(&path).await {
-                // Only an import can know more than the service's last page.
+                // Take tags only from imported records, because only an import can be more up to date than the service's last page.
                 let tags = record.tags.keys().filter(|_| record.reason == RecordReason::Imported);
                 let tags: Vec<_> = tags.map(String::as_str).collect();
                 is_changed |= page.add(&record.artifact, file, link, &tags, edit);
@@ -259,7 +260,8 @@ impl MirrorVisit<'_> {
                 && let MirrorRouting::Cached(located) = route.locate(&uri, "")
                 && located.resource.form == Form::File
             {
-                // A signed link is stored without its query, and earlier versions have stored a file as its client spelled it.
+                // Check two more keys. A signed link is stored without its query, and earlier releases stored a file under the client's
+                // unnormalized URL.
                 let key = located.target.key;
                 let unsigned = key.split_once('?').map(|(url, _)| url.to_owned());
                 for url in [Some(key), unsigned, located.spelled.map(|spelled| spelled.key)]

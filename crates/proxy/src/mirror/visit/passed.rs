@@ -68,7 +68,8 @@ impl PassedVisit<'_> {
                 .await;
         }
         match file_of_raw(path).filter(|_| self.preset.is_hub()) {
-            // Also after a refusal, because the route's credentials or a keep may open the file.
+            // Try the fallback after a refusal too. The file may still be readable with the route's credentials, or because the node keeps
+            // a copy.
             Some(file) => {
                 self.forward_or_substitute(self.answer_raw(&file).boxed(), |response| {
                     !is_conclusive(response)
@@ -134,7 +135,7 @@ impl PassedVisit<'_> {
             unconditional.remove(name);
         }
         let mut response = self.fetch_file(file, Method::HEAD, unconditional).await?;
-        // The redirect of a former name has to stay below `raw/`.
+        // If the model was renamed, make the redirect point to `raw/`, as requested, instead of `resolve/`.
         if let Some(location) = response.head.headers_mut().get_mut(LOCATION) {
             let mirror = self.client.route_path();
             let moved = location.to_str().ok()?.strip_prefix(mirror)?;

@@ -36,7 +36,7 @@ impl MirrorVisit<'_> {
             let named = self.reader().get_stored_or_public(&path, MirrorStep::Name).await?;
             return self.stored_body(named, &[path]).await;
         }
-        // Only an import brings what the registry has not listed.
+        // Use the registry's last list unless a version was imported, because only an import can add entries to it.
         if last.is_some()
             && records.all().iter().all(|record| record.reason != RecordReason::Imported)
         {

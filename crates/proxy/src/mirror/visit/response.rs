@@ -46,7 +46,8 @@ pub(super) fn join_name_and_body(
     if is_multipart(status, &fields) {
         fields.extend(select_headers(body.head.headers(), &["content-type"]));
     }
-    // The client may use the body for as long as the name is fresh.
+    // If both came from the cache, report the name entry's cache status, because that entry's freshness decides how long the client may use
+    // the body.
     if !named.result.served.waits_for_origin() && body.result.served == Served::Hit {
         body.result = named.result;
     } else {
@@ -109,7 +110,7 @@ pub(super) fn finish(
     ] {
         fields.remove(name);
     }
-    // Some clients do not resolve relative links.
+    // Make the `Link` URLs absolute, because some clients do not resolve relative links.
     if fields.contains_key(LINK) {
         let route_path = &request.route.settings.path;
         map_links(fields, |link| link.starts_with(route_path).then(|| format!("{node}{link}")));

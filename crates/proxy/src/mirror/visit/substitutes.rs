@@ -60,8 +60,8 @@ enum Substitute {
     Alias,
     /// A 404 for a path such as `gpt2/config.json`, which the client has mistaken for an `OWNER/NAME` repository.
     NoRepository,
-    /// A 404 for an uncached package page or image signature on an offline node, or for a missing signature in a cluster during an outage.
-    /// Clients continue after a 404, but would give up after a 504.
+    /// A 404 instead of a 504, because clients continue after a 404 but give up after a 504. An offline node sends it for an uncached
+    /// package page or image signature. A cluster also sends it for a missing signature during an outage.
     Absent,
 }
 
@@ -85,7 +85,7 @@ impl MirrorVisit<'_> {
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
     pub(super) async fn answer(&self) -> Answer {
         let mut running = pin!(self.run());
-        // A hit needs neither a timer nor the state of the other cases.
+        // Poll once first, so that a cache hit avoids the cost of the timer and the boxed fallback future.
         match poll_immediate(running.as_mut()).await {
             Some(Ok(response))
                 if response.result.reason.is_none()
@@ -136,7 +136,7 @@ impl MirrorVisit<'_> {
                 }
                 return Ok(response);
             }
-            // The next request may find a substitute.
+            // Do not reuse this response, because the next request may find a fallback.
             if !matches!(&shortfall, Shortfall::Answered(fields) if self.lists_kept_files(fields).await)
                 && let Ok(response) = &mut answer
             {
@@ -155,7 +155,7 @@ impl MirrorVisit<'_> {
         let fields = response.head.headers();
         let is_offline = self.client.is_offline();
         let plain = match () {
-            // The node itself refuses, and would refuse a substitute after the same wait.
+            // Skip the fallbacks if the node generated this error itself. It would refuse a fallback too, after the same wait.
             () if status.is_server_error() && response.result.reason == Some(Reason::OwnAnswer) => {
                 None
             }
@@ -175,7 +175,7 @@ impl MirrorVisit<'_> {
             () if is_offline => Some(Shortfall::Stale(status, fields.clone())),
             () => matches!(status.as_u16(), 200 | 304).then(|| Shortfall::Answered(fields.clone())),
         };
-        // A hub that shows the repository and only lacks the file has withdrawn nothing.
+        // It is not a withdrawal if the hub still serves the repository and only reports that the file does not exist.
         let is_withdrawn = status.is_client_error()
             && !HubRequest::is_absent(status, fields)
             && self.mirrors.store.has_keeps()
@@ -306,7 +306,7 @@ impl MirrorVisit<'_> {
                 && records.all().iter().any(|record| page.lists(&record.artifact));
             matches!(located.resource.form, Form::Document(_)) && !may_be_away
         };
-        // A member without a lease, or with a stalled disk, cannot tell what is stored.
+        // Send a 404 only if this node knows what is stored. It cannot know that without a serve lease, or while its disk is stalled.
         let may_serve =
             |members: &Peers| members.is_surely_current() || members.serves_without_majority();
         let is_sure = !bodies.store.is_stalled() && members.is_none_or(may_serve);
@@ -347,7 +347,8 @@ impl MirrorVisit<'_> {
         if response.head.status().as_u16() >= 400 {
             return HubRequest::is_absent(response.head.status(), response.head.headers());
         }
-        // A gated model shows its list to clients that may not read the file.
+        // Do not answer a file request from the file list alone, because a gated model shows its list to clients that may not read its
+        // files.
         let is_file = !matches!(self.mirrored.form(), Form::Document(_));
         let is_open = !is_file || response.head.extensions().get::<FromList>().is_none();
         if is_open && !matches!(self.source, StepSource::DryRun(_)) {
@@ -380,8 +381,8 @@ impl MirrorVisit<'_> {
 
 /// Whether an anonymous response may also be served to a client with credentials.
 ///
-/// An ordinary 404 may not, because it can hide a private package, and the client would then install a public package of the same name. A
-/// `no-store` response may not either, because it can be a login page.
+/// An ordinary 404 is not shared, because it can hide a private package, and the client would then install a public package of the same
+/// name. A `no-store` response is not shared either, because it can be a login page.
 pub(super) fn is_valid_for_all_clients(response: &ProxyResponse) -> bool {
     let status = response.head.status();
     let fields = response.head.headers();

@@ -43,7 +43,8 @@ const TERMS_AHEAD: u64 = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// If no new checksum arrives within this time, a member tries to take over verifying the file from another member.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of calls to one member while synchronizing a file's checksums. The checksums of the largest file need 33 messages.
+/// Maximum number of calls to one member while synchronizing a file's checksums. The checksums of the largest file need 33 calls, so this
+/// leaves a margin.
 const MAX_SYNC_CALLS: usize = 40;
 /// How long a member retries looking up a download's checksums on other members, which may not respond right after a start.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -173,7 +174,7 @@ impl FileCheck {
         }
     }
 
-    /// Requests verification of the file up to the byte range with the index `term`.
+    /// Requests verification of the file up to the byte range with the index `term`. `number` is the ID of the download's checksum list.
     ///
     /// `whole` opens the whole file, and is awaited only if this member does the reading. `was_wrong` decides whether a read error was a
     /// digest mismatch.
@@ -189,7 +190,7 @@ impl FileCheck {
         }
         let mut new = None;
         self.state.send_modify(|CheckState { ledger, task, .. }| {
-            // A late request of a failed download would fetch the wrong bytes again, and so fail the next one too.
+            // Ignore a late request from a failed download. It would fetch the wrong bytes again, and so make the next download fail too.
             if !ledger.numbers.contains(&number) {
                 return;
             }
@@ -203,8 +204,8 @@ impl FileCheck {
         self.sync_with_members().await;
     }
 
-    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. The origin timeouts bound
-    /// the wait. Returns `None` if verification has failed.
+    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. `number` is the ID of the
+    /// download's checksum list. The origin timeouts bound the wait. Returns `None` if verification has failed.
     pub(super) async fn wait_for_checksum(self: &Arc<Self>, number: u64, term: u64) -> Option<u64> {
         let is_decided = |CheckState { ledger, task, .. }: &CheckState| {
             term < ledger.checksum_count()

@@ -88,7 +88,7 @@ impl TicketHolder<'_> {
             let page = read_to_vec(response, ListSearch::MAX_PAGE_BYTES).await;
             let page = page.map_err(|_| XetRefusal::UNREADABLE_LIST)?;
             if let Some((path, sha256)) = revision.find(&page, hash) {
-                // A branch may have moved since its list was stored.
+                // Check that the file still has the listed hash, because the branch may have moved since its file list was cached.
                 let file =
                     Some(self.fetch_metadata(&path).await?).filter(|file| file.has_hash(&sha256));
                 return file.ok_or(XetRefusal::UNKNOWN_FILE);
@@ -112,7 +112,7 @@ impl TicketHolder<'_> {
         let ProxyResponse { head, body, result } =
             self.send_request(Method::GET, target, fields).await?;
         let part = content_range_of(head.status(), head.headers());
-        // In an outage, the mirror may have only another version.
+        // Check the `ETag`, because during an outage the mirror may fall back to another version of the file.
         let is_same = head.headers().get(ETAG).is_some_and(|value| value == tag);
         let body = body
             .into_delivery()
@@ -140,7 +140,7 @@ impl TicketHolder<'_> {
         let client = ClientInfo {
             token: secret(&self.login.at_node),
             is_member: false,
-            // This thread reads the bytes, and must not touch the mapping.
+            // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
             takes_mapped: false,
             ..self.request.client.clone()
         };
@@ -158,7 +158,7 @@ impl TicketHolder<'_> {
             )
         };
         let mut response = get(format!("{}{target}", route.settings.path).parse().ok()).await?;
-        // The branch has moved, and the mirror names the path in the commit.
+        // If the branch has moved, the mirror redirects to the file's path in a specific commit. Follow that redirect.
         if response.head.status() == StatusCode::TEMPORARY_REDIRECT {
             let moved = response.head.headers().get(LOCATION).and_then(|value| value.to_str().ok());
             let moved = moved.filter(|moved| moved.starts_with(&route.settings.path));

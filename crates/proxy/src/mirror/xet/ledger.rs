@@ -45,7 +45,7 @@ pub(super) struct TermLedger {
 pub(super) enum ReaderClaim {
     #[default]
     None,
-    /// The member asks to be the reader, with this random rank.
+    /// The member bids to read and verify the file. Holds a random number, and the highest number wins.
     Candidate(u64),
     Reading,
 }

@@ -8,7 +8,7 @@ use super::tokens::CoveredTokens;
 /// Tokens issued within this time after a failed verification may not continue a download in mid-file. Otherwise a client that received
 /// wrong bytes could renew its token and complete a corrupt file.
 const RESUME_BAN_MS: u64 = 120_000;
-/// The number of slots in [`SeenFiles`], of one byte each.
+/// The number of one-byte hash slots in [`SeenFiles`], the approximate set of files that have had Xet checksums.
 const FILE_SLOTS: usize = 1 << 18;
 
 #[derive(Debug)]

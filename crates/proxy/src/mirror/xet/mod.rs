@@ -1,7 +1,7 @@
 //! Serves the hub's largest files by Xet's download protocol, from the plain file that the mirror stores.
 //!
-//! Each request of the protocol becomes plain requests of the mirror, with the login that the client showed for its token. So rights,
-//! purges, outages and the cluster work as for any download.
+//! Each Xet request is translated into ordinary mirror requests, using the credentials with which the client obtained its Xet token. So
+//! access checks, purges, outages and clustering work as for any download.
 //!
 //! ```text
 //!   service --> ticket (seals the login and the file)

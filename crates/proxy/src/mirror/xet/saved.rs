@@ -79,7 +79,8 @@ impl SaveState {
         if let Some(failed) = self.failed {
             return now.duration_since(failed) >= RETRY_DELAY;
         }
-        // Numbers that wait for the other members have to stay in the file.
+        // If no ledger ID is active, write only after verification has restarted. A write would drop the restored IDs that still await
+        // confirmation from the other members.
         if ledger.numbers.is_empty() {
             return ledger.round != self.saved.round;
         }
@@ -100,7 +101,8 @@ impl SaveState {
             self.writer = WriterState::Writing;
         } else {
             self.failed.take()?;
-            // This write only tries the disk, and terms do not wait for it.
+            // Save no ledger IDs. This retry only tests the disk and responses do not wait for it, so the saved checksums may be
+            // incomplete.
             content.numbers.clear();
         }
         Some(content)

@@ -156,7 +156,7 @@ impl XetService {
     /// clients show a useful error only if the token request fails.
     async fn revision_token(&self, request: &ProxyRequest, revision: &XetRevision) -> Answer {
         let holder = self.holder(request, login_of(request));
-        // A gated repository lists its files for all clients, so only a file shows the right to read.
+        // Check access with an actual file, because a gated repository shows its file list to all clients.
         match holder.find(revision, None).await {
             Err(XetRefusal::OfHub(status, fields)) if matches!(status.as_u16(), 401..=404) => {
                 Err(XetRefusal::OfHub(status, fields))
@@ -246,7 +246,8 @@ impl XetService {
         let layout =
             TermLayout::of(*len).filter(|layout| term < layout.count()).ok_or(UNKNOWN_URL)?;
         let check = self.get_or_create_check(file_id(&request.route, tag), layout);
-        // Before the expiry, because new URLs would let the client finish with another ledger.
+        // Check the ledger ID before the expiry. An expiry error makes the client request new URLs, with which it could finish the download
+        // against different checksums.
         if !check.find_ledger_id(*number).await.ok_or(UNKNOWN_DOWNLOAD)? {
             return Err(UNVERIFIED);
         }
@@ -254,7 +255,8 @@ impl XetService {
             return Err(UNKNOWN_URL);
         }
         let holder = self.holder(request, ticket.login);
-        // The range first: the whole file would come in one response, which the requests for other terms overtake.
+        // Request the range before the whole file. Otherwise the whole file would be fetched in a single response, and the requests for
+        // later ranges would overtake it.
         let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
         let whole = {
             let mirrors = self.mirrors.clone();
@@ -277,7 +279,7 @@ impl XetService {
         let len = layout.framed_bytes(term);
         let body = stream_term(part, layout, term, check, *number);
         let mut response = respond(request, "application/octet-stream", body, result);
-        // Clients ask for all of a term, so other ranges are ignored.
+        // Clients always request a whole term, so ignore any other `Range`.
         if evaluate_range(request, len) == Decision::Single(0..len) {
             *response.head.status_mut() = StatusCode::PARTIAL_CONTENT;
             response.head.headers_mut().insert(CONTENT_RANGE, content_range(&(0..len), len));

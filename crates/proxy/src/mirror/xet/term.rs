@@ -28,7 +28,7 @@ struct TermReader {
 }
 
 /// Streams one term (a byte range of the file) in Xet's chunk format. If the bytes do not match the checksum from `check`, the stream fails
-/// instead of sending its last bytes.
+/// instead of sending its last bytes. `number` is the ID of the download's checksum list.
 pub(super) fn stream_term(
     part: FilePart,
     layout: TermLayout,
@@ -60,7 +60,7 @@ impl TermReader {
         if rest.is_empty() {
             return Ok(None);
         }
-        // The storage may have ignored the range.
+        // Skip any bytes before the range, because the storage server may have ignored the `Range` header.
         while part.start < rest.start {
             part.start +=
                 read_up_to(&mut part.body, unread, rest.start - part.start).await?.len() as u64;

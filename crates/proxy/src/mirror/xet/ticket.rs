@@ -15,7 +15,7 @@ const LIFETIME_SECONDS: u64 = 3600;
 /// Maximum length of an encrypted ticket. It is limited because every download URL in a reconstruction response contains a copy.
 const MAX_TICKET_BYTES: usize = 8 * 1024;
 
-/// The content of a Xet token or URL: what its client may read, and with which login.
+/// The decrypted content of a Xet token or download URL. It says what the client may read, and holds the client's credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct XetTicket {
     /// The path and query, relative to the mirror's route, against which access is checked.
@@ -24,7 +24,7 @@ pub(super) struct XetTicket {
     pub(super) login: TicketLogin,
     /// When the ticket expires, in seconds since the Unix epoch.
     pub(super) expires: u64,
-    /// Identifies the token. `None` in the tickets of earlier versions.
+    /// The token's ID, which links the requests of one download. `None` in tickets issued by earlier releases.
     pub(super) id: Option<TokenId>,
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 const MAX_TRACKED_TOKENS: usize = 512;
 const RANDOM_BITS: u32 = 22;
 
-/// A token's time of issue in milliseconds since the Unix epoch, followed by random bits.
+/// Identifies a Xet token. The high bits hold its issue time in Unix milliseconds, and the low `RANDOM_BITS` bits are random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct TokenId(u64);
 
