@@ -1,4 +1,4 @@
-//! Tokens: the rights of clients to read and change objects.
+//! Token-based access control for reading and changing objects.
 //!
 //! A node without tokens lets every client read and change everything. As soon as there is a token, each change needs one that
 //! allows it. So does reading a private path. The tokens are replaced as a whole while the node runs.
@@ -21,10 +21,10 @@ use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 use crate::config::token_file;
 use crate::feed::FeedPermit;
 
-/// The tokens of a node.
+/// A node's access tokens and private paths, which together decide whether a request is authorized.
 #[derive(Debug)]
 pub(crate) struct Tokens {
-    /// Whether there are private paths. If not, reads need no check.
+    /// Whether any path is private, meaning that reading it requires a token. If false, reads skip the token check.
     guard_reads: AtomicBool,
     rules: RwLock<Rules>,
 }
@@ -35,7 +35,7 @@ struct Rules {
     private: PathPrefixes,
 }
 
-/// A token, which is compared by its digest.
+/// An access token and its rights. Presented tokens are matched against its SHA-256 digest.
 #[derive(Debug)]
 struct Token {
     digest: [u8; 32],
@@ -45,8 +45,8 @@ struct Token {
     access: TokenAccess,
     /// The path prefixes that the token is limited to. `None` if the token is valid for all paths.
     paths: Option<PathPrefixes>,
-    /// Open event feeds hold weak references to this value, to detect revocation. It is dropped when the token can no longer read the feed
-    /// at the same access level.
+    /// Lets event feed subscriptions detect that their token was revoked: each holds a weak reference to this `Arc`. A reload drops it if
+    /// the token loses feed access or its access level is lowered.
     permits: Arc<()>,
 }
 
@@ -111,7 +111,8 @@ impl Tokens {
         self.rules.read().private.may_match(path)
     }
 
-    /// Returns the variants of `paths` that are private and differ only in case. With the private prefix `/Org/`, `/org/a` gives `/Org/a`.
+    /// Returns the private paths that differ from one of `paths` only in letter case. For example, if `/Org/` is a private prefix, `/org/a`
+    /// gives `/Org/a`.
     pub(crate) fn private_case_variants(&self, paths: &[String]) -> Vec<String> {
         let rules = self.rules.read();
         paths.iter().flat_map(|path| rules.private.case_variants(path)).collect()
@@ -156,8 +157,8 @@ impl Tokens {
         named.map(|token| token.secret.clone()).collect()
     }
 
-    /// Returns the percent-decoded path prefixes at which the request's access rights can change: all private prefixes, and the prefixes
-    /// that its token is limited to. Empty if the request has no token.
+    /// Returns the percent-decoded path prefixes that determine what this request may access: all private prefixes, and any prefixes that
+    /// its token is limited to. Empty if the request has no token.
     pub(crate) fn access_boundaries(&self, headers: &HeaderMap) -> Vec<String> {
         let Some(secret) = credentials::extract_secret(headers) else { return Vec::new() };
         let digest = digest(&secret);
@@ -166,8 +167,9 @@ impl Tokens {
         limits.chain([&rules.private]).flat_map(PathPrefixes::iter).map(String::from).collect()
     }
 
-    /// Picks the most privileged token that may read the event feed, from `headers` and the `further` tokens. Returns a permit that tracks
-    /// whether that token stays valid, or `None` if no token qualifies.
+    /// Authorizes a subscription to the event feed with the most privileged of the client's tokens. `further` has the tokens sent outside
+    /// the `Authorization` header. Returns a permit that tracks whether the chosen token stays valid, or `None` if no token may read the
+    /// feed.
     pub(crate) fn feed_permit(
         &self,
         headers: &HeaderMap,
@@ -194,9 +196,10 @@ impl Tokens {
 
 impl Rules {
     fn new(settings: &AccessSettings) -> Self {
-        // `insecure` only decides whether settings are accepted.
+        // Ignore `insecure`, which affects only the validation of the settings and grants no access.
         let AccessSettings { tokens, private, insecure: _ } = settings;
-        // Of `TOKEN=abc`, commands send `abc`, and a script that copies the file into a header sends all.
+        // For a token file line such as `TOKEN=abc`, accept both `abc` and the whole line. The CLI sends `abc`, but a script that copies
+        // the file into a header sends the whole line.
         let tokens = tokens.iter().flat_map(|token| {
             let secrets = token_file::tokens(&token.secret).flat_map(|whole| {
                 let meant = node_token(whole);

@@ -35,7 +35,8 @@ impl ServedCertificate {
         self.load().cert.first().and_then(|leaf| alternative_names(leaf)).unwrap_or_default()
     }
 
-    /// The earliest expiry in the chain as a Unix time, because clients also refuse an expired issuer.
+    /// Returns the earliest expiry in the certificate chain, as a Unix time. The whole chain counts, because clients also reject an expired
+    /// issuer.
     pub(crate) fn expires_s(&self) -> Option<u64> {
         self.load().cert.iter().filter_map(|certificate| not_after_s(certificate)).min()
     }
@@ -44,7 +45,7 @@ impl ServedCertificate {
 /// Reads `tbsCertificate.validity.notAfter` (RFC 5280 §4.1).
 fn not_after_s(certificate: &[u8]) -> Option<u64> {
     let signed = fields(AnyRef::from_der(certificate).ok()?).next()?;
-    // The signature's algorithm and the issuer are the sequences before it.
+    // `validity` is the third sequence, after the signature algorithm and the issuer.
     let validity = fields(signed).filter(|field| field.tag() == Tag::Sequence).nth(2)?;
     let not_after = fields(validity).nth(1)?;
     let since_epoch = match not_after.tag() {

@@ -1,4 +1,4 @@
-//! Whether the node is well: one verdict with its reasons, for `/api/stats`, `/metrics`, `stat` and the dashboard.
+//! Evaluates the node's health as one status with a list of reasons, for `/api/stats`, `/metrics`, `stat` and the dashboard.
 use std::path::Path;
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ pub(crate) enum ReasonKind {
 pub(crate) struct HealthReason {
     status: HealthStatus,
     pub(crate) kind: ReasonKind,
-    /// The affected item: an origin's address, a member's ID, a path or a keep's name. Empty if the whole node is affected.
+    /// The affected origin address, member ID, path, or name of a keep (a set of files protected from eviction). Empty if the whole node is
+    /// affected.
     subject: String,
     /// A message for the operator that describes the problem and its remedy.
     text: String,
@@ -70,8 +71,8 @@ pub(super) struct HealthSigns<'a> {
     /// The path of a member's data folder, if it is full or nearly so.
     pub(super) full_data_folder: Option<&'a Path>,
     pub(super) troubles: TroubleCounts,
-    /// Whether the node may have missed purges, so that its cached responses or its record of kept artifacts may still include purged
-    /// content.
+    /// Whether the node may have missed purges. If so, its cached responses or its list of artifacts protected from eviction may still
+    /// include purged content.
     pub(super) is_in_doubt: bool,
     pub(super) losses: &'a [KeepLoss],
     pub(super) shortages: &'a [(String, ReplicaShortage)],
@@ -185,7 +186,7 @@ impl Health {
     }
 
     fn check_cache(&mut self, signs: HealthSigns<'_>) {
-        // One of several disks costs only its share.
+        // Losing one of several disks only degrades the node, because the objects on the other disks remain available.
         let of_loss =
             if signs.disks.len() > 1 { HealthStatus::Degraded } else { HealthStatus::Failing };
         for disk in signs.disks {
@@ -204,7 +205,7 @@ impl Health {
                 self.add(of_loss, ReasonKind::Disk, path, &text);
             }
         }
-        // The counters are those of all disks, so the reasons name the one that has had the most.
+        // `signs.troubles` sums the counters of all disks, so each health reason names the disk with the highest count.
         let worst = |count: fn(&CacheStats) -> u64| {
             let worst =
                 signs.disks.iter().max_by_key(|disk| (count(&disk.stats), disk.fault.is_some()));
@@ -279,8 +280,8 @@ impl Health {
         }
     }
 
-    /// Reports kept files that have too few replicas. Adds one report per cause (lack of space, or any other) instead of one per keep,
-    /// because a single absent member affects nearly all keeps.
+    /// Reports keeps (sets of files protected from eviction) that have too few replicas. One absent member affects nearly all keeps, so
+    /// they are grouped into at most two reports: one for lack of space, and one for other causes.
     fn check_replicas(&mut self, shortages: &[(String, ReplicaShortage)]) {
         for lacks_room in [true, false] {
             let mut short: Vec<_> = shortages

@@ -1,7 +1,7 @@
-//! `/api/history?range_s=`: the node's figures of the last day, so that the dashboard can show its charts at once.
+//! `/api/history?range_s=` serves the node's statistics for the last day, so that the dashboard can fill its charts as soon as it opens.
 //!
-//! A sample holds the growth of the counters in a few seconds. An answer combines neighbouring samples into about 120 steps,
-//! whatever the range.
+//! A sample holds the increase of the counters over a few seconds. A response combines adjacent samples into about 120 data points,
+//! regardless of the time range.
 mod record;
 mod sample;
 
@@ -45,7 +45,7 @@ const MAX_OLD_RECORDS: usize = 24;
 const MAX_POINTS: u64 = 120;
 /// The time range of a response, in seconds, if the request does not specify a range.
 const DEFAULT_RANGE_S: u64 = 3600;
-/// Minimum period that the `now` field of a response covers.
+/// Minimum period over which the current statistics (the `now` field of a history response) are measured.
 const MIN_LATEST_PERIOD: Duration = Duration::from_secs(5);
 
 /// The node's statistics over the last day.
@@ -55,9 +55,9 @@ pub(super) struct StatsHistory(Mutex<Kept>);
 #[derive(Debug)]
 struct Kept {
     samples: VecDeque<Sample>,
-    /// Combined samples for the time before `samples`.
+    /// Samples older than those in `samples`, merged into five-minute periods.
     long_samples: VecDeque<Sample>,
-    /// The counters when the newest sample was taken.
+    /// The time of the newest sample and the counter values at that time. The next sample measures its increase from these values.
     last: Option<(Instant, CounterValues)>,
     /// The recent counters of origins and routes, each with its time in milliseconds since the Unix epoch.
     records: VecDeque<(u64, CounterRecord)>,
@@ -91,8 +91,8 @@ pub(super) struct HistoryAnswer {
     now: BTreeMap<&'static str, Value>,
     /// The statistics of the whole range, up to this moment.
     total: BTreeMap<&'static str, Value>,
-    /// One time series per statistic, with one value per interval. The series `time_s` has each interval's start as a Unix time, and
-    /// `seconds` has how many seconds of the interval were measured.
+    /// One time series per statistic, with one value per interval of `step_s` seconds. Two extra series describe the intervals: `time_s` is
+    /// the start as a Unix time, and `seconds` is the time covered by samples.
     steps: BTreeMap<&'static str, Vec<Value>>,
     /// The statistics of each origin that received requests during the time range.
     origins: BTreeMap<String, Value>,
@@ -153,7 +153,7 @@ impl Moment {
 
 impl Default for Kept {
     fn default() -> Self {
-        // A deque that grows doubles its memory.
+        // Allocate the full capacity now, because a deque that grows by doubling would use more memory than it needs.
         Self {
             samples: VecDeque::with_capacity(MAX_SAMPLES),
             long_samples: VecDeque::new(),
@@ -217,7 +217,7 @@ impl Kept {
 
     fn answer(&self, range_s: u64, now: &Moment) -> HistoryAnswer {
         let since_ms = now.unix_ms.saturating_sub(range_s * 1000);
-        // A node that has just started has few samples, and shows each.
+        // Use coarse steps only once merged samples exist. A node that has just started has few samples and shows each of them.
         let is_long = range_s > MAX_SAMPLES as u64 * SAMPLE_INTERVAL.as_secs()
             && !self.long_samples.is_empty();
         let samples = self.long_samples.iter().filter(|_| is_long).chain(&self.samples);

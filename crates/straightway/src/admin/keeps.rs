@@ -24,10 +24,11 @@ use crate::state::NodeState;
 const MAX_BODY_BYTES: usize = 32 << 20;
 /// Limits the request bodies that are in memory at a time.
 static BODY_PERMITS: Semaphore = Semaphore::const_new(2);
-/// Limits concurrent requests with at most [`MAX_SHORT_BODY_PATHS`] paths. Once its body is read, such a request swaps its scarce
-/// [`BODY_PERMITS`] permit for one of these, if one is free.
+/// Limits concurrent small requests, which have at most [`MAX_SHORT_BODY_PATHS`] paths. After reading its body, a small request moves to
+/// this semaphore if a permit is free, and so releases one of the two [`BODY_PERMITS`].
 static SHORT_BODY_PERMITS: Semaphore = Semaphore::const_new(32);
-/// Maximum number of paths in a request that may use a [`SHORT_BODY_PERMITS`] permit.
+/// Maximum number of file paths in a request that counts as small. Small requests may run under the higher concurrency limit of
+/// [`SHORT_BODY_PERMITS`].
 const MAX_SHORT_BODY_PATHS: usize = 10_000;
 /// Timeout for acquiring a [`BODY_PERMITS`] permit and receiving the request body.
 const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
@@ -116,7 +117,8 @@ async fn read_paths<T: DeserializeOwned>(
     Ok((turn, body?))
 }
 
-/// Handles `POST /api/choices`, which marks the named models as complete with only the files that are stored now.
+/// Handles `POST /api/choices`. It records the currently stored files of each named model as the chosen subset, so the model counts as
+/// complete without its other files.
 pub(super) async fn answer_choices(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -145,8 +147,9 @@ pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<Head
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
-/// Swaps the [`BODY_PERMITS`] permit `turn` for a [`SHORT_BODY_PERMITS`] permit, if the request has few `paths` and a permit is free.
-/// Replication may take hours, and other `warm` runs need [`BODY_PERMITS`] meanwhile to renew their leases.
+/// Exchanges `turn`, one of the two [`BODY_PERMITS`], for a [`SHORT_BODY_PERMITS`] permit if the request has few `paths` and a permit is
+/// free. The request may then spend hours replicating files without blocking other `warm` runs, which need [`BODY_PERMITS`] to renew their
+/// leases.
 fn swap_permit_if_short(
     turn: Option<SemaphorePermit<'static>>,
     paths: usize,

@@ -44,7 +44,7 @@ pub(super) fn text_response(
     let mut response = Response::new(full_body(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    // The answer is outdated at once.
+    // Forbid caching, because the response describes state that changes constantly.
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }

@@ -1,9 +1,9 @@
 //! `/metrics`: the statistics in the OpenMetrics text format, or in the older one of Prometheus for clients that take only `text/plain`.
 //!
-//! Names are `straightway_GROUP_NAME`, with `_total` behind counters; `admin::table` holds them all. Beside them:
-//! `straightway_http_requests_total{method,status}`, the histogram `straightway_http_latency_seconds` (from a complete
-//! request head to the last byte of the answer handed to the kernel), the same for the responses of each origin
-//! (`straightway_origin_latency_seconds`), and `straightway_uptime_seconds`.
+//! Metrics are named `straightway_GROUP_NAME`, counters end in `_total`, and `admin::table` lists them all. This module adds
+//! `straightway_http_requests_total{method,status}`, `straightway_uptime_seconds` and two latency histograms.
+//! `straightway_http_latency_seconds` measures from the complete request headers until the last response byte is handed to the kernel.
+//! `straightway_origin_latency_seconds` measures the response time of each origin.
 use std::fmt;
 use std::sync::Arc;
 
@@ -45,7 +45,8 @@ pub(crate) fn render(
     headers: &HeaderMap,
 ) -> Result<(&'static str, String), fmt::Error> {
     let text = render_open_metrics(snapshot)?;
-    // Scrapers that take both have always got OpenMetrics, and its names.
+    // Prefer OpenMetrics if the scraper accepts both formats. Some metric names differ between the formats, and such scrapers expect the
+    // OpenMetrics names.
     if allows(headers, "text/plain") && !allows(headers, "application/openmetrics-text") {
         return Ok((PROMETHEUS_TEXT_TYPE, to_prometheus_text(&text)));
     }
@@ -246,7 +247,8 @@ fn encode_group<S>(
     Ok(())
 }
 
-/// Encodes one statistic for several items, distinguished by a label.
+/// Encodes `stat` as a metric family with one series per entry of `things`. Each entry pairs a value for `label` with the statistics to
+/// read from.
 fn encode_labelled<S>(
     encoder: &mut DescriptorEncoder,
     (prefix, label): (&str, &str),

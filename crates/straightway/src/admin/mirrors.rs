@@ -1,4 +1,4 @@
-//! `/api/mirrors?host=`: the mirrors, with the settings of a client that reaches the node by that host.
+//! `/api/mirrors?host=` lists the mirrors and the client settings for each. `host` is the name by which the client reaches the node.
 use serde_json::{Value, json};
 use straightway_proxy::PublicUrl;
 

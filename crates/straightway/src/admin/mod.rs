@@ -60,8 +60,9 @@ use crate::state::NodeState;
 
 /// How long open admin connections may take to finish once the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// An admin connection is closed after a period of this length without a [`Pulse`], which disconnects clients that never read. Streamed
-/// responses pulse as the client reads, and long-running requests pulse on a timer. The period is longer than any metrics scrape.
+/// An admin connection is closed after this long without a [`Pulse`] (a sign of activity), so clients that never read are disconnected.
+/// Streamed responses signal activity as the client reads, and long-running requests do so on a timer. The timeout is longer than any
+/// metrics scrape.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The running admin listener, and the monitoring listener if there is one.
@@ -146,7 +147,7 @@ async fn serve(
     let peer = stream.peer_addr().ok().map(|peer| peer.ip());
     let pulse = Arc::new(Pulse::default());
     let beating = pulse.clone();
-    // hyper does not give the socket back.
+    // Duplicate the file descriptor for use at shutdown, because hyper takes the socket and does not return it.
     let socket = stream.as_fd().try_clone_to_owned().ok();
     let state = node.clone();
     let service = service_fn(move |mut request| {
@@ -171,7 +172,8 @@ async fn serve(
         _ = stop.changed() => {
             connection.as_mut().graceful_shutdown();
             if let Some(socket) = &socket {
-                // The client of an unfinished response must get an error, even if the process ends before this task.
+                // Make closing the socket send a TCP reset. The client of an unfinished response then gets an error, even if the process
+                // exits before this task ends.
                 set_reset_on_close(socket.as_fd(), true);
             }
             let result = tokio::time::timeout(STOP_TIMEOUT, connection).await;

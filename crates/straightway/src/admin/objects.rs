@@ -1,9 +1,9 @@
-//! `/api/objects?prefix=&limit=&cursor=`: the stored objects, page by page, in the order of the index or, in a cluster, of the
-//! keys.
+//! `/api/objects?prefix=&limit=&cursor=` lists the stored objects page by page. A single node lists them in index order, and a cluster in
+//! key order.
 //!
-//! A page ends when it has `limit` objects, or when looking for them takes long: a rare prefix then gives short, even empty, pages
-//! with a `cursor` to go on from. No cursor means that the end was reached. Objects that are stored or removed meanwhile may or may
-//! not be seen. Members of a cluster that do not answer are named in `missing_members`.
+//! A page ends when it has `limit` objects or when the scan takes too long, so a rare prefix can produce short or empty pages. Each page
+//! but the last has a `cursor` for the next one. Objects stored or removed during the listing may or may not appear. `missing_members`
+//! lists the cluster members that did not respond.
 use serde::Serialize;
 use straightway_cache::ObjectMeta;
 use straightway_proxy::key::{KeyForm, ResponseKey};
@@ -39,7 +39,7 @@ struct ListedObject {
     last_modified_ms: u64,
     expires_ms: Option<u64>,
     tags: Vec<String>,
-    /// For an entry that names a mirrored file: how many of the file's `len` bytes are stored. `None` for other objects.
+    /// If this object maps a mirror's URL to a file, the number of the file's `len` bytes that are stored. `None` for other objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_bytes: Option<u64>,
 }
@@ -75,7 +75,7 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnsw
         })
         .collect();
     let keys: Vec<_> = names.iter().map(|name| name.key.clone()).collect();
-    // A member that is away would hold up each page once more.
+    // Skip the lookup of file sizes if a member did not respond, because waiting for that member would delay the page a second time.
     if !keys.is_empty()
         && missing.is_empty()
         && let Ok((files, _)) =

@@ -1,8 +1,8 @@
 //! Checks which web pages may send requests to the admin listener.
 //!
-//! A browser sends requests of any page to 127.0.0.1, and names the page in `Origin`. For WebSockets and forms this header is the
-//! only protection. So a request is accepted without `Origin` (it is not from a browser), from the dashboard itself, or from a
-//! listed page.
+//! A browser lets any web page send requests to 127.0.0.1, and identifies the page in `Origin`. For WebSockets and forms, this header is
+//! the only protection. A request is therefore accepted only if it has no `Origin` (it is not from a browser), or comes from the dashboard
+//! or an allowed page.
 //!
 //! With DNS rebinding, a foreign page has the same origin as the dashboard, because its host name now leads to this machine. A
 //! node without tokens therefore accepts its own page only under an IP address or as `localhost`.
@@ -42,7 +42,7 @@ pub(super) fn check(
     }
 }
 
-/// Whether `host` is safe from DNS rebinding, because it is an IP address or this machine's name.
+/// Whether `host` is safe from DNS rebinding, because it is an IP address or `localhost`.
 fn is_safe_from_rebinding(host: &str) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| host::is_ip_or_localhost(authority.host()))
 }

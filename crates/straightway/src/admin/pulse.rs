@@ -26,11 +26,11 @@ pub(super) async fn wait_until_idle<F: Future>(pulse: &Pulse, mut lifetime: impl
 /// Runs `work` while periodically marking the request's connection as active, so that it is not closed. `work` must enforce its own
 /// timeouts.
 pub(super) async fn with_pulse<T>(request: &http::Extensions, work: impl Future<Output = T>) -> T {
-    /// Interval at which the connection is marked as active. It is far shorter than the connection's lifetime limit.
+    /// Interval at which the connection is marked as active. It is far shorter than the connection's idle timeout.
     const BEAT: std::time::Duration = std::time::Duration::from_secs(30);
     let mut work = Box::pin(work);
     loop {
-        // First, because the request may have come just before the end of a lifetime.
+        // Mark the connection as active before waiting, because the request may have arrived just before the idle timeout expires.
         if let Some(pulse) = request.get::<std::sync::Arc<Pulse>>() {
             pulse.beat();
         }

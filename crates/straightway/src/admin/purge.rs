@@ -1,8 +1,9 @@
 //! `/api/purge`: POST `{"key"|"prefix"|"tag": "..."}` or `{"all": true}`. The answer `{"purged": N}` comes once no reader can
 //! find the purged objects, even after a crash.
 //!
-//! If counting takes too long, the answer also has `complete: false`, and N is the count so far. With `"soft": true`, responses of
-//! origins only become stale. `kept` names the kept artifacts that are taken, and `"dry_run": true` asks only for them.
+//! If counting takes too long, the response also has `complete: false`, and N is the count so far. With `"soft": true`, cached origin
+//! responses are only marked stale. The `kept` field lists the eviction-protected artifacts that the purge removes. `"dry_run": true`
+//! returns that list without purging.
 use std::sync::Arc;
 
 use http::{Request, Response, StatusCode};

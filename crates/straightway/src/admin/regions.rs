@@ -4,8 +4,8 @@ use straightway_cache::SegmentKind;
 
 use crate::state::NodeState;
 
-/// A map of the cache's regions (fixed-size units of disk space), numbered disk after disk. A region that belongs to no listed segment is
-/// free.
+/// A map of the cache's regions (fixed-size units of disk space), numbered consecutively across all disks. Each segment is a run of regions
+/// in use, and all other regions are free.
 #[derive(Debug, Serialize)]
 pub(super) struct RegionMap {
     #[serde(rename = "regions")]
@@ -22,7 +22,8 @@ struct Segment {
     kind: &'static str,
     live_bytes: u64,
     open: bool,
-    /// The region size on this segment's disk, in bytes. `None` if it equals the largest region size among all disks.
+    /// The region size on this segment's disk, in bytes. `None` if it equals the map's top-level `region_size`, which is the largest among
+    /// all disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     region_size: Option<u64>,
 }

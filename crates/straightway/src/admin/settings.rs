@@ -15,7 +15,7 @@ use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::state::reload::ReloadError;
 
-/// The settings in force.
+/// The response of `/api/config`: the current values of the settings that can change at run time.
 #[derive(Debug, Serialize)]
 pub(super) struct SettingsAnswer {
     mmap_threshold: usize,
@@ -56,8 +56,8 @@ pub(super) async fn change(
     json_response(&current(node))
 }
 
-/// Handles `POST /api/config` by reloading the settings, and ignores the body. Also accepts an admin token that is in a token file but not
-/// loaded yet, because the operator may have overwritten the old token.
+/// Handles `POST /api/config` by reloading the settings. The request body is ignored. The request may use a new admin token that only this
+/// reload would load, because the operator may have overwritten the old one in the token file.
 pub(super) async fn reload(
     node: &Arc<NodeState>,
     request: Request<Incoming>,

@@ -54,7 +54,8 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>) -> TcpLi
         };
         match accepted {
             Ok((stream, permit)) => drop(boxed::spawn(async move {
-                // One answer for each connection, because the next request may reach the started node.
+                // Serve only one request per connection, so that the client's next request reaches the full admin server once the node has
+                // started.
                 if timeout(HEADER_TIMEOUT, serve(stream)).await.is_err() {
                     tracing::debug!(
                         "an admin connection was closed because no request came in time"
@@ -71,7 +72,7 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>) -> TcpLi
 }
 
 async fn serve(stream: TcpStream) {
-    // Not an async closure, on which incremental builds of rustc 1.95 crash.
+    // Use `ready` instead of an async closure, because incremental builds with rustc 1.95 crash on an async closure here.
     let service = service_fn(|request: Request<Incoming>| {
         std::future::ready(Ok::<_, Infallible>(answer(request.uri().path())))
     });

@@ -21,8 +21,8 @@ const DEFAULT_LIMIT: usize = 20;
 
 type Measure = fn(&UrlCounts) -> u64;
 
-/// Handles `/api/top`. Requires a token if the node has any tokens, as the event feed does, because the response reveals even URLs that are
-/// never cached.
+/// Handles `/api/top`. The response reveals requested URLs, including ones that are never cached. Like the event feed, it therefore
+/// requires a token if the node has any configured.
 pub(super) async fn answer(
     node: &NodeState,
     headers: &HeaderMap,

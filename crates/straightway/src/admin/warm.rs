@@ -100,7 +100,7 @@ async fn run(
     let progress = JobProgress(&job);
     let mut warming = Warming::new(&transport, targets, &options, &progress);
     let result = match keep {
-        // The transport notices a stop of the node.
+        // Pass a cancellation future that never completes, because the transport itself detects when the node stops.
         Some(time) => warming.run_keeping(&transport, time, Box::pin(std::future::pending())).await,
         None => warming.run().await,
     };

@@ -1,12 +1,13 @@
-//! The fields in the head of the answer to `/api/export`.
+//! The response headers of `/api/export`.
 
 /// The header with the number of artifacts in the bundle.
 pub(crate) const EXPORTED_COUNT_HEADER: &str = "straightway-artifacts";
 /// The header with the number of artifacts that a partial export has left out.
 pub(crate) const LEFT_OUT_COUNT_HEADER: &str = "straightway-left-out";
-/// The header with the percent-encoded name of a left-out artifact. It is repeated, up to a limit.
+/// The header with the percent-encoded name of an artifact that a partial export left out. The response has one per artifact, up to a
+/// limit.
 pub(crate) const LEFT_OUT_NAME_HEADER: &str = "straightway-left-out-name";
 /// The header with the number of members that did not answer during a partial export.
 pub(crate) const MISSING_MEMBERS_HEADER: &str = "straightway-missing-members";
-/// The header with the percent-encoded text of a warning. It is repeated, up to a limit.
+/// The header with the percent-encoded text of a warning. The response has one per warning, up to a limit.
 pub(crate) const WARNING_HEADER: &str = "straightway-warning";

@@ -12,7 +12,8 @@ pub(crate) struct MirrorPlaces {
     pub(crate) keys: Vec<String>,
 }
 
-/// Matches requests and cache keys against an artifact name, using the locations of the mirrors of that kind.
+/// Decides whether a request or a cache key belongs to the artifact `name`. `mirrors` has the URL paths and key prefixes under which
+/// artifacts of that kind are found.
 #[derive(Debug)]
 pub(crate) struct NameFilter {
     pub(crate) name: ArtifactName,
@@ -52,7 +53,7 @@ impl NameFilter {
             let (host, path) = rest.split_at(rest.find('/')?);
             Some(place(Some(host), path.strip_prefix(self.name.kind.base_of_others())?))
         });
-        // On other servers, only the name of a file tells whose it is.
+        // The URL is not under a mirror's origin, so only the file's name can identify the artifact that it belongs to.
         let subject = elsewhere
             .filter(|_| !self.name.kind.is_hub())
             .and_then(|place| self.name.kind.subject(&place));

@@ -1,4 +1,4 @@
-//! Runs the [`Inventory`] over this node's cache, or over those of all members.
+//! Queries the artifact [`Inventory`] of this node's cache, or of the caches of all cluster members.
 
 use http::StatusCode;
 use straightway_artifacts::commands::no_match_text;
@@ -21,7 +21,7 @@ pub(crate) async fn parse_name_unless_key(
     if matches!(name, Ok(None)) {
         return name;
     }
-    // A key is listed before all others that begin with it.
+    // Listing one object is enough, because an exact match sorts before all longer keys with the same prefix.
     let is_own = node.objects.list(typed, 1, None).await.is_ok_and(|page| {
         page.objects.first().is_some_and(|first| is_beginning || first.key == typed)
     });

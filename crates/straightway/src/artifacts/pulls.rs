@@ -1,4 +1,4 @@
-//! Loads the proxy's tables from the data folder, and saves the counts of pulls there.
+//! Loads the proxy's artifact pull counts and journals from the data folder, and saves the pull counts there.
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const DELAY_AFTER_APPEND: Duration = Duration::from_millis(20);
 /// How long shutdown waits for the pull counts to be written.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The task that saves the counts of pulls. Dropping this handle also ends the task.
+/// A handle to the background task that saves the artifact pull counts to disk. Dropping the handle ends the task.
 #[derive(Debug)]
 pub(crate) struct SavedTables {
     stop: oneshot::Sender<()>,
@@ -26,7 +26,8 @@ pub(crate) struct SavedTables {
 }
 
 impl SavedTables {
-    /// Loads the pull counts and the proxy's journals from `data_dir`, and starts the task that saves the pull counts.
+    /// Loads the pull counts and the proxy's journals from `data_dir`, and starts the task that saves the pull counts. If there are no
+    /// saved counts and `is_cache_empty` is true, this is recorded as the node's first run.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
         let reader = proxy.clone();
         let path = data_dir.join(FILE_NAME);
@@ -62,7 +63,7 @@ enum WriteCause {
 
 async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<()>) {
     let mut has_failed = false;
-    // Even after an early kill, the file must tell since when the node has counted.
+    // Schedule the first save immediately, so that the file records when counting began even if the process is killed early.
     let mut period_end = Instant::now();
     loop {
         let cause = tokio::select! {
@@ -90,7 +91,7 @@ async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Rece
 fn write_once(proxy: &Proxy, path: &Path, cause: WriteCause) -> std::io::Result<()> {
     let pulls = proxy.pulls();
     let is_due = pulls.is_due() || cause == WriteCause::Stop;
-    // A node without mirrors needs no data folder for this.
+    // Skip saving on a node without mirrors, so that it does not need a data folder just for pull counts.
     let has_mirrors = || !proxy.routes.load().kinds().is_empty();
     match cause {
         WriteCause::News => pulls.append(path),

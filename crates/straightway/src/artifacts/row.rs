@@ -35,18 +35,19 @@ pub(crate) struct ArtifactRow {
     pub(crate) bytes: Option<u64>,
     pub(crate) stored_bytes: u64,
     pub(crate) complete: bool,
-    /// Whether the version's file list, manifests or index page are stored.
+    /// Whether the cache has the metadata that lists this version's files: a file list, manifests or an index page.
     pub(crate) listed: bool,
     pub(crate) kept: bool,
     /// When the version's protection from eviction expires, in milliseconds since the Unix epoch. `None` if the version is protected
     /// forever or not at all.
     pub(crate) kept_until_ms: Option<u64>,
-    /// Describes the missing replicas of the version's kept files. `None` if every file has enough replicas.
+    /// Describes the missing replicas of the version's eviction-protected files. `None` if every such file has enough replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shortage: Option<ReplicaShortage>,
     #[serde(flatten)]
     pub(crate) state: KeptState,
-    /// When the version was first kept or imported, in milliseconds since the Unix epoch. If it was neither, when it was stored.
+    /// When the version was first imported or protected from eviction, in milliseconds since the Unix epoch. Falls back to the time when it
+    /// was cached.
     pub(crate) arrived_ms: Option<u64>,
     pub(crate) pulls: u64,
     pub(crate) last_pulled_ms: Option<u64>,
@@ -68,10 +69,10 @@ pub(crate) struct KeptState {
     /// The number of files that the user chose not to fetch.
     pub(crate) omitted_files: usize,
     pub(crate) kept_files: usize,
-    /// The total size in bytes of the kept files that are actually stored.
+    /// The number of bytes currently stored for the version's kept (eviction-protected) files.
     pub(crate) kept_bytes: u64,
     pub(crate) lost_files: usize,
-    /// Whether a kept file, or the version's file list, is missing from the cache.
+    /// Whether an eviction-protected file, or the version's file list, is missing from the cache.
     pub(crate) lost: bool,
     /// Whether the version's mirror is offline, and so cannot fetch missing files.
     pub(crate) offline: bool,
@@ -90,8 +91,8 @@ pub(crate) struct FileRow {
     pub(crate) kept: bool,
     /// The digest that the hub or registry states for the file.
     pub(crate) digest: Option<String>,
-    /// The oldest last-verification time among the file's replicas, in milliseconds since the Unix epoch. `None` if some replica has never
-    /// been verified on disk.
+    /// When the file was last verified on disk, in milliseconds since the Unix epoch. With several replicas, this is the oldest of their
+    /// times. `None` if any replica has never been verified.
     pub(crate) checked_ms: Option<u64>,
     /// The common prefix of the cache keys that hold the file's body. `None` if the body is not completely stored.
     #[serde(skip)]
@@ -117,8 +118,8 @@ impl KeptState {
         }
     }
 
-    /// Returns advice on how to get the version's missing files. If kept files were lost, the advice uses `versioned_name` instead of
-    /// `typed`, because a branch may now point to another revision.
+    /// Returns advice on how to get the version's missing files. The suggested command normally repeats `typed`, the name that the user
+    /// entered. For lost files it uses the exact `versioned_name`, because a branch may now point to another revision.
     pub(crate) fn remedy(&self, typed: &ArtifactName, versioned_name: &str) -> String {
         let first = if self.lost { "bring back any disk or member that is away, or " } else { "" };
         if self.offline {

@@ -9,8 +9,8 @@ use super::lookup::with_inventory;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// A snapshot of the artifact versions stored by offline mirrors, used to detect which versions an import evicts. Omits fully kept
-/// repositories, because their files cannot be evicted.
+/// A snapshot of the artifact versions stored by offline mirrors, used to detect which versions an import evicts. Omits repositories whose
+/// files are all protected from eviction.
 pub(crate) struct OfflineStock {
     repositories: Repositories,
     entries: StockEntries,
@@ -19,7 +19,8 @@ pub(crate) struct OfflineStock {
 
 /// Repository names, grouped by mirror kind.
 type Repositories = Vec<(&'static dyn Preset, HashSet<String>)>;
-/// The stored versions by route and name. A version has an entry for its revision, and one for each branch and tag.
+/// The stored versions, keyed by `(route name, artifact name with version)`. Each version appears once under its revision, and once under
+/// each branch or tag that points to it.
 type StockEntries = BTreeMap<(String, String), StockEntry>;
 
 struct StockEntry {
@@ -53,7 +54,8 @@ impl OfflineStock {
         }
         let shrunk = earlier.into_iter().filter(|(key, old)| {
             present.get(key).is_none_or(|new| {
-                // An import may move a branch or a tag to a smaller version.
+                // Compare only entries for the same version. An import may move a branch or tag to a smaller version, which is not an
+                // eviction.
                 new.versioned_name == old.versioned_name
                     && (new.stored_bytes < old.stored_bytes || old.is_complete && !new.is_complete)
             })

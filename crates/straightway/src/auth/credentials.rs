@@ -44,7 +44,7 @@ fn parse_secret(value: &[u8]) -> Option<Cow<'_, [u8]>> {
 
 /// Decodes Base64-encoded `NAME:PASSWORD` and returns the password.
 fn decode_password(encoded: &[u8]) -> Option<Vec<u8>> {
-    // Bazel uses the URL-safe alphabet.
+    // Convert URL-safe Base64, which Bazel sends, to the standard alphabet.
     let standard = |byte: &u8| match byte {
         b'-' => b'+',
         b'_' => b'/',

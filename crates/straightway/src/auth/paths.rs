@@ -38,7 +38,8 @@ impl PathPrefixes {
         path_readings(path).any(|path| self.match_literal(&path, true))
     }
 
-    /// Returns a variant of `path` for each prefix that matches only case-insensitively. With the prefix `/Org/`, `/org/a` gives `/Org/a`.
+    /// Finds each prefix that matches `path` only if case is ignored, and returns `path` rewritten with that prefix's case. With the prefix
+    /// `/Org/`, `/org/a` gives `/Org/a`.
     pub(super) fn case_variants(&self, path: &str) -> Vec<String> {
         let folder = format!("{path}/");
         let respelled = |prefix: &str| {

@@ -55,7 +55,7 @@ fn longest(bucket: usize) -> u64 {
 }
 
 impl Latencies {
-    /// Counts a latency.
+    /// Records one latency of `ns` nanoseconds.
     pub fn note(&mut self, ns: u64) {
         self.counts[bucket(ns)] += 1;
         self.count += 1;

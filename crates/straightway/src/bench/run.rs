@@ -34,7 +34,7 @@ impl Live {
     }
 }
 
-/// The results of the reads or of the writes.
+/// The benchmark results for one request type (reads or writes), or for both combined.
 #[derive(Debug, Clone, Default)]
 pub struct Side {
     /// Latencies of the successful requests.
@@ -59,7 +59,7 @@ pub struct Outcome {
     pub put: Side,
     /// Number of failures by status code or other cause.
     pub errors: BTreeMap<String, u64>,
-    /// The message of one failure.
+    /// The error message of one failed request, shown as an example. `None` if no request failed.
     pub example: Option<String>,
     /// The time from the first request to the last answer.
     pub elapsed: Duration,
@@ -131,7 +131,7 @@ impl Bench {
     /// Removes every object that [`Self::fill`] or [`Self::measure`] may have stored.
     pub async fn clean(&self) -> Result<(), ClientError> {
         let gone = |status: http::StatusCode| status.is_success() || status.as_u16() == 404;
-        // A run that was stopped still removes its objects.
+        // Clear the stop flag, so that an interrupted run still removes its objects.
         self.0.live.stop.store(false, Ordering::Relaxed);
         self.0.clone().each_key(Method::DELETE, gone).await
     }
@@ -157,7 +157,7 @@ impl Bench {
         }
         let mut outcome = Outcome::default();
         while let Some(done) = workers.join_next().await {
-            // A panic has already been reported.
+            // Skip a worker that panicked, because the panic has already been reported.
             if let Ok(part) = done {
                 outcome.merge(part);
             }
@@ -172,7 +172,7 @@ impl Workload {
         self.live.stop.load(Ordering::Relaxed)
     }
 
-    /// Sends one request per key, spread over all connections.
+    /// Sends one `method` request per key, spread over all connections. Fails at the first response whose status `good` rejects.
     async fn each_key(
         self: Arc<Self>,
         method: Method,
@@ -209,7 +209,7 @@ impl Workload {
             });
         }
         while let Some(done) = workers.join_next().await {
-            // The others are dropped, and with them their connections.
+            // Returning an error drops `workers`, which aborts the other workers and closes their connections.
             done.unwrap_or(Ok(()))?;
         }
         Ok(())
@@ -256,8 +256,8 @@ impl Workload {
         }
     }
 
-    /// Sends one request. Returns the number of object bytes transferred, or the failure's kind and message. If the connection breaks, the
-    /// next request reconnects.
+    /// Sends one request: a GET if `get` is true, otherwise a PUT. Returns the number of object bytes transferred, or
+    /// `(failure kind, message)`. If the connection breaks, the next request reconnects.
     async fn one(
         &self,
         connection: &mut Option<Kept>,

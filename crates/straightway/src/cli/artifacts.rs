@@ -1,4 +1,4 @@
-//! Names such as `huggingface:ORG/MODEL` in `ls`, `stat`, `rm` and `purge`.
+//! Handles artifact names such as `huggingface:ORG/MODEL` in the commands `ls`, `stat`, `rm` and `purge`.
 use std::borrow::Cow;
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -55,9 +55,9 @@ pub(super) async fn parse_name_unless_key(
         .await
     {
         Ok(reply) => serde_json::from_str(&reply.text(1 << 20).await)?,
-        // An older node.
+        // An older node rejects this query, so treat the input as an object key.
         Err(ClientError::Refused { .. }) => return Ok(None),
-        // A key needs only the data listener.
+        // The admin listener is unavailable. Treat the input as an object key, because keys need only the data listener.
         Err(error) => {
             eprintln!(
                 "warning: {} is taken for a key, because names need the admin listener: {}",
@@ -82,7 +82,7 @@ pub(super) async fn parse_name_unless_key(
 async fn is_object_key(admin: &Client, typed: &str, is_beginning: bool) -> bool {
     let prefix = utf8_percent_encode(typed, NON_ALPHANUMERIC);
     let page = fetch_json::<Value>(admin, &format!("/api/objects?prefix={prefix}&limit=1")).await;
-    // A key is listed before all others that begin with it.
+    // Listing one object is enough, because an exact match sorts before all longer keys with the same prefix.
     page.is_ok_and(|page| {
         page["objects"][0]["key"].as_str().is_some_and(|key| is_beginning || key == typed)
     })
@@ -178,7 +178,8 @@ pub(super) async fn describe(
     name: &ArtifactName,
 ) -> Result<(), Failure> {
     let path = format!("{}&files=true", request_target(name));
-    // The node asks for its token only if it is told that the clients are wanted.
+    // Ask for the list of pulling clients explicitly, because only then does the node demand a token. If authorization fails, retry without
+    // that list.
     let with_clients = format!("{path}&clients=true");
     let list: ArtifactList = match admin
         .expect_success(Method::GET, ENDPOINT, &with_clients, HeaderMap::new(), None)
@@ -246,7 +247,8 @@ pub(super) async fn remove_and_report(
     Ok(is_complete)
 }
 
-/// Asks the node to remove the artifacts that match `name`. `None` if nothing matches.
+/// Asks the node to remove the artifacts that match `name`, or only to mark them stale if `is_soft` is true. Returns `None` if nothing
+/// matches.
 pub(super) async fn remove(
     admin: &Client,
     name: &ArtifactName,
@@ -382,7 +384,7 @@ fn format_completeness(row: &ArtifactRow) -> String {
             format!("no ({} lost)", count_with_noun(row.state.lost_files, "file"))
         }
         _ if row.state.lost => "no (list lost)".to_owned(),
-        // Never 100, because something is missing.
+        // Cap the percentage at 99, because the artifact is incomplete.
         Some(bytes) => format!(
             "no ({} %)",
             (u128::from(row.stored_bytes) * 100 / u128::from(bytes.max(1))).min(99)

@@ -75,7 +75,7 @@ impl BenchArgs {
         let line = LiveLine::start(global.quiet, run.live());
         let live = run.live();
         let asked = tokio::spawn(async move {
-            // The results so far are still printed, and the objects removed.
+            // On Ctrl-C, only stop sending requests, so that the results so far are still printed and the objects removed.
             if tokio::signal::ctrl_c().await.is_ok() {
                 live.stop();
             }

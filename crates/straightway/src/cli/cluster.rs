@@ -1,4 +1,4 @@
-//! `cluster`: the state of a node's cluster, its tickets and members.
+//! `cluster`: shows the state of a node's cluster, issues join tickets and manages members.
 use std::path::PathBuf;
 use std::time::Duration;
 

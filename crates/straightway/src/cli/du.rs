@@ -71,7 +71,8 @@ impl DuArgs {
     }
 }
 
-/// The lines that `du` prints: the rows, the sum of the omitted rows, the sum of each route if there are several, and the total.
+/// Builds the table that `du` prints: one row per listed path, one for all smaller paths, a subtotal per route if there are several routes,
+/// and the total.
 fn table_rows(usage: &UsageReport) -> Vec<Vec<String>> {
     let line = |amount: UsageAmount, route: &str, what: &str| {
         let share = 100.0 * amount.bytes as f64 / usage.total.bytes.max(1) as f64;

@@ -78,7 +78,7 @@ impl ExplainArgs {
     /// path.
     fn query(&self, node: &str) -> String {
         let scheme = if node.starts_with("https:") { "https" } else { "http" };
-        // The first one counts, so that of the user comes before it.
+        // The node uses the first `x-forwarded-proto` header, so add this default after the user's headers.
         let scheme = (!is_url(&self.name)).then(|| format!("x-forwarded-proto: {scheme}"));
         let host = authority_of(node).unwrap_or_default();
         let headers = self.headers.iter().chain(&scheme).map(|line| ("header", line));

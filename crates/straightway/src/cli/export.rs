@@ -198,7 +198,7 @@ impl ExportArgs {
         if path.as_os_str() == "-" {
             copy(&mut reply, tokio::io::stdout(), path, bar, listing).await?;
         } else if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-            // A pipe or a device, such as a tape, cannot be replaced.
+            // Write directly to a pipe or a device, such as a tape, because it cannot be replaced by renaming a temporary file.
             let file = File::create(path).await.map_err(write_error(path))?;
             copy(&mut reply, file, path, bar, listing).await?;
         } else {

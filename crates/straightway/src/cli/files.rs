@@ -1,4 +1,4 @@
-//! Files of this machine and the keys under which they are stored.
+//! Collects local files to upload, and assigns an object key to each.
 use std::collections::HashMap;
 use std::fs::{self, FileType};
 use std::io;
@@ -35,9 +35,10 @@ pub(super) fn folder_prefix(text: &str) -> String {
 }
 
 impl LocalFiles {
-    /// Adds a file or folder from the command line. Its key is `prefix` followed by the last component of `path`.
+    /// Adds a file or folder from the command line. Its key is `prefix` followed by the last component of `path`. A folder is recorded as
+    /// an error unless `takes_folders` (`-r`) is set.
     pub(super) fn add(&mut self, path: &Path, prefix: &str, takes_folders: bool) {
-        // Links on the command line are followed, also to folders.
+        // Follow a symbolic link that is given on the command line, even if it points to a folder.
         let kind = match fs::metadata(path) {
             Ok(metadata) => metadata.file_type(),
             Err(error) => return self.record_failure(path, unreadable_message(&error)),
@@ -45,7 +46,7 @@ impl LocalFiles {
         if kind.is_dir() && !takes_folders {
             return self.record_failure(path, "is a folder; give -r to store its files".to_owned());
         }
-        // `.` and `/` have no name: their files stand right below the prefix.
+        // `.` and `/` have no file name, so the files inside them get keys directly under the prefix.
         let name = match path.file_name().map(|name| name.to_str().ok_or(())) {
             None => String::new(),
             Some(Ok(name)) => name.to_owned(),
@@ -86,7 +87,7 @@ impl LocalFiles {
                 };
                 match entry.file_type().and_then(|kind| resolve_file_type(&path, kind)) {
                     Ok(Target::Folder) => below.push((path, key + "/")),
-                    // It may lead to a folder above itself.
+                    // Do not follow a link to a folder, because it may point to an ancestor and cause an endless loop.
                     Ok(Target::LinkedFolder) => {
                         self.record_skipped(&path, "is a link to a folder and was not followed");
                     }

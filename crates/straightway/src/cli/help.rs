@@ -79,7 +79,8 @@ pub(super) fn with_overview(program: Command) -> Command {
         }));
         lines.join("\n")
     };
-    // Scripts find the commands as clap lists them: indented by two, up to the first line that does not begin with a space.
+    // Match clap's own layout, which scripts parse: commands are indented by two spaces, and the list ends at the first line without a
+    // leading space. The blank line between groups therefore contains a space.
     let groups = COMMAND_GROUPS.iter().map(group).collect::<Vec<_>>().join("\n \n");
     program.after_help(EXAMPLE).help_template(format!(
         "{{about}}{{after-help}}\n\n{{usage-heading}} {{usage}}\n\n{header}Commands:{header:#}\n{groups}\n\n\
@@ -94,7 +95,8 @@ pub(super) fn group_flags(mut serve: Command) -> Command {
             let flag = serve.get_arguments().find(|flag| flag.get_long() == Some(name));
             let Some(id) = flag.map(|flag| flag.get_id().to_string()) else { continue };
             let is_common = COMMON_FLAGS.split(' ').any(|common| common == name);
-            // This moves the flag to the end, and headings are shown in the order of their first flags.
+            // `mut_arg` moves the flag to the end of clap's list. clap orders headings by their first flag, so the headings end up in the
+            // order of `FLAG_GROUPS`.
             serve = serve.mut_arg(id, |flag| {
                 let flag = flag.help_heading(heading).display_order(place);
                 if is_common { flag } else { only_in_long_help(flag) }
@@ -113,7 +115,7 @@ fn render_flag_index() -> String {
 }
 
 fn only_in_long_help(flag: Arg) -> Arg {
-    // The manual page leaves out the short text of such a flag.
+    // Set the long help explicitly, because the manual page omits the short help of a flag that is hidden from `-h`.
     let text = flag.get_long_help().or(flag.get_help()).cloned().unwrap_or_default();
     flag.long_help(text).hide_short_help(true)
 }

@@ -23,7 +23,7 @@ const HEADINGS: [&str; 5] = ["TIME (UTC)", "TOKEN", "CLIENT", "ACTION", "WHAT"];
 const MAX_ARTIFACTS: usize = 20;
 /// Number of hex digits to which the table shortens a commit hash or digest.
 const SHORT_HASH_DIGITS: usize = 12;
-/// Digits of a whole commit hash.
+/// Number of hex digits in a full Git commit hash.
 const COMMIT_DIGITS: usize = 40;
 
 /// Arguments of `history`.
@@ -123,7 +123,7 @@ fn shorten_hash(text: &str) -> &str {
     if is_digest { &text[..start + SHORT_HASH_DIGITS] } else { text }
 }
 
-/// Notes about the changes that the table does not show.
+/// Builds the notes printed after the history table. They explain which changes or details may be missing from it.
 fn notes(list: &ChangeList, name: &str) -> Vec<String> {
     let total = list.total;
     let mut notes = Vec::new();

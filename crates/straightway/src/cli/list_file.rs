@@ -31,8 +31,8 @@ impl ListFiles {
         !self.file.is_empty()
     }
 
-    /// Reads all files given with `--file`. Returns the lines of plain lists, each parsed by `argument`, and the merged content of lock
-    /// files.
+    /// Reads all files given with `--file`, each either a plain list or a package lock file. Returns the list entries, parsed by the
+    /// `argument` function, and the merged packages and warnings of the lock files.
     pub(super) fn read<T>(
         &self,
         argument: impl Fn(&str) -> Result<T, String>,

@@ -68,7 +68,7 @@ fn build_client(
     };
     let mut note = format!("the address is that of {}", node.label);
     if let Some(file) = node.token_file.as_ref().filter(|_| token.is_none()) {
-        // Many commands need no token, so one that is out of reach is no error yet.
+        // An unreadable token file is not an error yet, because many commands need no token. Mention it in the note for later errors.
         let read = node.load_token(file);
         note = match &read {
             Ok(_) => format!("{note}, and the token that of {}", file.display()),
@@ -84,7 +84,8 @@ fn build_client(
             format!("{note}; if {file} is new, run straightway reload")
         };
     }
-    // No authority can vouch for the listener's address if the certificate has only the public name.
+    // Pin the node's configured certificate. It may list only the public host name, so normal verification would fail for the listener's IP
+    // address.
     let certificate = node.certificate.as_ref().filter(|_| ca_file.is_none());
     let client =
         match certificate.map(|file| Client::with_pinned_certificate(url, token.clone(), file)) {
@@ -108,8 +109,8 @@ fn load_read_token(token_file: Option<&PathBuf>) -> Result<Option<Secret>, Confi
 
 /// Returns the admin URL that the user gave, or else derives it from the data listener's URL by adding 1 to the port.
 ///
-/// If the derived address is on loopback and refuses connections, `default` is used provided that it accepts them. This finds a node that
-/// was started with `--listen` but without `--admin`.
+/// If the derived address is on loopback and refuses connections, but the `default` address accepts them, returns the URL of `default`.
+/// This finds a node that was started with `--listen` but without `--admin`.
 async fn admin_url(global: &GlobalOptions, default: &str) -> String {
     if let Some(url) = &global.admin_url {
         return url.clone();

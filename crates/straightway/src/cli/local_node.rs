@@ -19,11 +19,12 @@ const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
 #[derive(Debug, Clone)]
 pub(super) struct LocalNode {
     pub(super) file: PathBuf,
-    /// How error messages refer to the file. Mentions invalid syntax, which can hide an address or a token.
+    /// The configuration file's path as shown in error messages. It includes a remark if the file has a syntax error, because an address or
+    /// token may then have been missed.
     pub(super) label: String,
     /// Whether the user specified the configuration file explicitly, in which case the file is trusted.
     is_named: bool,
-    /// The scheme and address of each data listener, the best one for commands first.
+    /// The URL scheme and address of each data listener, in order of preference. Commands connect to the first.
     data: Vec<(&'static str, SocketAddr)>,
     admin: SocketAddr,
     /// Whether the settings specify the `admin` address explicitly.
@@ -66,7 +67,8 @@ impl LocalNode {
         };
         let listeners = |key: &str| text(key).as_deref().map(outline::parse_listeners).transpose();
         let file_of = |key: &str| text(key).as_deref().map(parse_path);
-        // The node resolves paths in its working directory, which is usually that of the file.
+        // Look for relative paths beside the configuration file first. The node resolves them against its working directory, which is
+        // usually that folder.
         let locate = |name: PathBuf| {
             let beside = file.with_file_name("").join(&name);
             if beside.exists() { beside } else { name }
@@ -126,7 +128,7 @@ impl LocalNode {
         }
     }
 
-    /// Whether this node's preferred data listener is among the addresses in `running`.
+    /// Whether the node that reported the addresses `running` listens on the preferred data address from the configuration file.
     pub(super) fn matches_addresses(&self, running: &NodeAddresses) -> bool {
         let Some(&(scheme, wanted)) = self.data.first() else { return false };
         let listeners = if scheme == "https" { &running.https } else { &running.http };
@@ -168,8 +170,8 @@ impl LocalNode {
         })
     }
 
-    /// Reads the token in `file`. Unless the user chose the configuration file explicitly, `file` must be inside that file's folder or end
-    /// in `.token`. This prevents an untrusted configuration from sending an arbitrary file as a token.
+    /// Reads the token in `file`. Unless the user chose the configuration file explicitly, the token file must be inside the
+    /// configuration's folder or end in `.token`. This prevents an untrusted configuration from having an arbitrary file sent as a token.
     pub(super) fn load_token(&self, file: &Path) -> Result<Secret, String> {
         check_regular(file)?;
         let real = file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;

@@ -1,4 +1,4 @@
-//! Escapes control and direction characters in all fields of the log, whichever code has written them.
+//! Escapes control characters and Unicode text-direction characters in every log field, regardless of which code logged it.
 use std::{fmt, io};
 
 use tracing_subscriber::field::RecordFields;

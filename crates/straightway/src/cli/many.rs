@@ -11,7 +11,7 @@ use super::files::{LocalFile, SkippedPath};
 use super::output::{TransferBar, escape_controls, print_error};
 use crate::client::{ClientError, Progress};
 
-/// Adds the progress of one file to the bar for all files.
+/// Forwards one file's upload progress to the progress bar that all files share.
 pub(super) struct FileProgress {
     bar: Arc<TransferBar>,
     done: AtomicU64,

@@ -7,7 +7,8 @@ use crate::config::settings::RouteSettings;
 use crate::config::units::human_bytes;
 use crate::mirror_list::{self, ListedMirror};
 
-/// The file size that a model or image mirror should be able to cache. A lower limit triggers a warning.
+/// The file size that a model or image mirror should be able to cache. The node warns at startup if the mirror's maximum object size is
+/// smaller.
 const LARGE_FILE_BYTES: u64 = 8 << 30;
 /// The `--size` to suggest for large files. With this cache size, the default maximum object size is at least [`LARGE_FILE_BYTES`].
 const SUGGESTED_CACHE_SIZE: &str = "12GiB";

@@ -25,8 +25,8 @@ impl MissingMembers {
         self.0.values().collect()
     }
 
-    /// Warns, for each member that did not respond, that the command did not cover its cached responses. `done` is the verb for the
-    /// message, such as `"listed"` or `"counted"`.
+    /// Prints a warning for each member that did not respond, saying that the responses cached on that member were skipped. `done` is the
+    /// verb for the message, such as `"listed"` or `"counted"`.
     pub(super) fn warn(&self, done: &str) {
         for MissingMember { id, name, reason } in self.0.values() {
             let name = escape_controls(name);

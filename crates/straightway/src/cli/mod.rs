@@ -245,7 +245,7 @@ fn command() -> clap::Command {
 fn run_client_command(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    // Without the box, `block_on` would compile each command three times.
+    // Box the future to limit code size. Unboxed, each command would be compiled three times for `block_on`.
     let command: LocalBoxFuture<'_, _> = Box::pin(command);
     let outcome = runtime.block_on(command);
     runtime.shutdown_background();

@@ -61,7 +61,7 @@ impl<'a> ObjectRemover<'a> {
             Ok(reply) if self.is_safe && reply.status == StatusCode::OK => {
                 Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
             }
-            // The removal says itself why it is refused.
+            // Ignore a permanent refusal of the preview, because the actual `DELETE` will report the reason.
             Err(ClientError::Refused { status, .. }) if !is_temporary(status) => {
                 Ok(KeptNames::default())
             }
@@ -132,8 +132,8 @@ pub(super) async fn resolve_keys(
     Ok(keys)
 }
 
-/// Returns `typed` and the cache key prefixes that the node's routes map it to. The list is sorted, and omits any prefix that a shorter
-/// prefix covers.
+/// Returns the cache key prefixes for the user input `typed`: the input itself, and the prefixes that the node's routes map it to. The list
+/// is sorted, and omits any prefix that a shorter prefix covers.
 pub(super) async fn resolve_prefixes(
     global: &GlobalOptions,
     admin: &Client,
@@ -153,7 +153,7 @@ pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     client: &Client,
     path: &str,
 ) -> Result<T, Failure> {
-    // Errors leave out the query, because a cursor may hold the signature of a URL.
+    // Leave the query out of error messages, because a page cursor may contain the secret signature of a signed URL.
     let name = path.split('?').next().unwrap_or(path);
     let reply = client.expect_success(Method::GET, name, path, HeaderMap::new(), None).await?;
     let text = reply.text(64 << 20).await;
@@ -173,7 +173,7 @@ async fn resolve(
     let path = format!("/api/resolve?host={host}&{kind}={typed}");
     match admin.expect_success(Method::GET, "/api/resolve", &path, HeaderMap::new(), None).await {
         Ok(reply) => Ok(serde_json::from_str(&reply.text(1 << 20).await)?),
-        // An older node.
+        // An older node has no `/api/resolve`, so there are no additional keys.
         Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(Resolved::default()),
         Err(error) => Err(error.into()),
     }

@@ -46,7 +46,8 @@ impl Harm {
 /// Queries the listeners of this machine, without sending a token.
 trait Machine {
     fn accepts(&self, listener: SocketAddr) -> bool;
-    /// Asks an admin listener for its node's addresses. `None` if there is no node, or it is starting, or it is of an earlier release.
+    /// Asks the admin listener at `admin` for its node's addresses. Returns `None` if no node listens there, the node is still starting, or
+    /// it is too old to support the query.
     fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses>;
 }
 
@@ -116,7 +117,8 @@ fn choose(
         return Ok(());
     }
     let why = format!("the node of {file} does not answer at the addresses in that file");
-    // With a cache, the file is that of a stopped node, and not an example or a draft.
+    // An existing cache file shows that the configuration belongs to a real but stopped node, rather than being an example or a draft. The
+    // user then probably meant to write to that node.
     let is_risky = harm == Harm::Removes || (harm == Harm::Replaces && node.has_cache);
     let is_named = given_admin.is_some() && machine.accepts(admin);
     if is_risky && !is_named {
@@ -131,8 +133,8 @@ fn choose(
     Ok(())
 }
 
-/// Returns whether the node described by the configuration file is running. If a running node reports that it was started with that file,
-/// updates `node` with its actual addresses.
+/// Returns whether the node described by the configuration file is running. Asks the file's admin address and then the fallback
+/// `usual_admin`. If a node reports that it was started with that file, updates `node` with its actual addresses.
 fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine) -> bool {
     let id = config_id(&node.file);
     let mut admins = vec![node.admin_address(), usual_admin];
@@ -143,20 +145,23 @@ fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine)
             node.adopt_addresses(&running, admin);
             return true;
         }
-        // All files without `admin` lead here, so this may be any node.
+        // Every configuration without `admin` uses this default address, so an unrelated node may have answered. Require the data address
+        // to match too.
         if node.admin_address() == usual_admin && !node.matches_addresses(&running) {
             return false;
         }
     }
-    // The node is in a container or of an earlier release, or the file is a copy.
+    // No node confirmed that it uses this file, which happens with a container, an older release or a copied file. Fall back to checking
+    // that both addresses accept connections.
     machine.accepts(node.admin_address())
         && node.data_address().is_some_and(|data| machine.accepts(data))
 }
 
-/// Whether the admin address in the configuration file should be used for the node that listens on `data`. Probes that address, because the
-/// node may have been started with a different `--admin`.
+/// Whether the admin address in the configuration file should be used for the node that listens on `data`. Probes the admin address,
+/// because the node may have been started with a different `--admin`.
 fn knows_admin_of(node: &LocalNode, data: SocketAddr, machine: &impl Machine) -> bool {
-    // For this address, commands try the next port and then the default anyway.
+    // The file's implicit admin address is not needed for 127.0.0.1, because commands already try the data port plus one and then the
+    // default admin address.
     if !node.has_admin && data.ip() == std::net::Ipv4Addr::LOCALHOST {
         return false;
     }

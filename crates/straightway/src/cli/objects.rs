@@ -235,7 +235,7 @@ impl RmArgs {
         if !self.yes && question::can_ask(global) {
             let mut preview = async || {
                 let mut kept = KeptNames::default();
-                // A name says by itself which artifact goes.
+                // Do not ask for confirmation of artifact names, because a name already states which artifact is removed.
                 for key in self.keys.iter().filter(|key| !has_kind(key)) {
                     kept.merge(remover.preview(key).await?);
                 }

@@ -34,7 +34,8 @@ impl<'a> OwnKeys<'a> {
         if reply.headers.contains_key(COMMAND_HEADER)
             && !reply.headers.contains_key(PUT_DESTINATION_HEADER)
         {
-            // An older node shows a route only by passing a request on.
+            // An older node does not report where a `PUT` would go. Send a plain `OPTIONS` instead, and see whether the node forwards it to
+            // an origin.
             reply = self.client.send(Method::OPTIONS, &path, HeaderMap::new(), None).await?;
         }
         let status = reply.status;

@@ -63,7 +63,8 @@ impl ProbeArgs {
         for address in addresses {
             let report = probe(address, &options, |what| line.set_message(what.to_owned()));
             outcome = report.map(|report| (address, report));
-            // A name may have several addresses, and the listener may use only one of them.
+            // Try the next address if there was no answer. A host name may have several addresses, and the listener may use only one of
+            // them.
             if !matches!(outcome, Err(ProbeError::Silent { .. })) {
                 break;
             }

@@ -93,7 +93,7 @@ impl PurgeArgs {
         let mut missing = MissingMembers::default();
         let mut has_own_objects = true;
         for mut request in wanted {
-            // Older nodes refuse this field, whatever its value.
+            // Send `soft` only when it is true, because older nodes reject the field regardless of its value.
             if self.soft {
                 request["soft"] = true.into();
             }
@@ -150,14 +150,15 @@ async fn preview(
     }
     let mut kept = KeptNames::default();
     for mut request in wanted.iter().cloned() {
-        // In the body, because older nodes refuse an unknown field, but would ignore a query and purge.
+        // Put `dry_run` in the body, where older nodes reject it as an unknown field. They would ignore it in the query string and really
+        // purge.
         request["dry_run"] = true.into();
         kept.merge(serde_json::from_value(send(client, &request).await?)?);
     }
     Ok(kept)
 }
 
-/// Asks the user to confirm the purge, unless a dry run shows that it deletes no kept artifact.
+/// Asks the user to confirm the purge, unless a dry run shows that it deletes no kept (eviction-protected) artifact.
 async fn confirm_purge(
     client: &Client,
     name: Option<&ArtifactName>,

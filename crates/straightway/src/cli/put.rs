@@ -92,7 +92,7 @@ impl PutArgs {
                 let Some(text) = key.to_str() else {
                     return Err(value_error("KEY", "is not UTF-8; write it in that encoding"));
                 };
-                // `put *` in a folder of two files.
+                // Warn if the key is also a file name. This happens when the shell expands `put *` in a folder with two files.
                 if !global.quiet && key != file && key.is_file() {
                     eprintln!(
                         "warning: {text:?} is taken as the key of {}, although there is a file of this name; to store both, give --to PREFIX/",

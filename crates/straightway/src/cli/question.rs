@@ -20,7 +20,7 @@ const MAX_REPLY_BYTES: u64 = 4096;
 pub(super) fn can_ask(global: &GlobalOptions) -> bool {
     let is_terminal =
         io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
-    // The system stops a job that reads from its terminal in the background.
+    // Do not prompt in a background job, because the system suspends such a job when it reads from the terminal.
     let is_in_background = tcgetpgrp(io::stdin()).is_ok_and(|group| group != getpgrp());
     is_terminal && !is_in_background && !global.json && !global.quiet
 }
@@ -40,8 +40,8 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     Err(Failure::Printed)
 }
 
-/// Asks the user to confirm deleting the kept artifacts in `kept`, and fails if the user declines. More artifacts may become kept while the
-/// prompt waits, so `preview` fetches the list again after each confirmation.
+/// Asks the user to confirm deleting the eviction-protected artifacts in `kept`, and fails if the user declines. The list can grow while
+/// the prompt waits, so this refetches it with `preview` after each confirmation and asks again if it has new entries.
 pub(super) async fn confirm_deletion(
     mut kept: KeptNames,
     mut preview: impl AsyncFnMut() -> Result<KeptNames, Failure>,
@@ -59,7 +59,7 @@ pub(super) async fn confirm_deletion(
     Ok(())
 }
 
-/// Prints the kept artifacts that the command deleted, if any.
+/// Prints a warning that lists the kept (eviction-protected) artifacts that the command deleted, if any.
 pub(super) fn report_deleted(kept: &KeptNames) {
     if !kept.is_empty() {
         print_kept("warning: this has removed", kept);
@@ -69,7 +69,7 @@ pub(super) fn report_deleted(kept: &KeptNames) {
 fn print_kept(beginning: &str, kept: &KeptNames) {
     eprintln!("{beginning} {}, wholly or in part:", count_with_noun(kept.total, "kept artifact"));
     for name in &kept.names {
-        // Only the name of a kept path can have a signature.
+        // Redact only names with a query string. Those are URL paths, the only names that can contain a secret signature.
         let name = if name.contains('?') { redacted_key(name) } else { name.clone() };
         eprintln!("  {}", escape_controls(&name));
     }

@@ -30,7 +30,7 @@ impl ReloadArgs {
             Err(ClientError::Refused { status: StatusCode::CONFLICT, detail, .. })
                 if !global.json =>
             {
-                // Each fault has a line of its own.
+                // The message has one configuration error per line, so escape each line separately to preserve the line breaks.
                 let lines: Vec<String> = detail.lines().map(escape_controls).collect();
                 eprintln!("error: {}", lines.join("\n"));
                 return Err(Failure::Printed);

@@ -60,10 +60,11 @@ impl ServeArgs {
         matches: &ArgMatches,
         warnings: &[String],
     ) -> Result<(), Failure> {
-        // First, while there is only one thread.
+        // Take the inherited sockets first, while the process still has only one thread.
         let inherited = InheritedSockets::take()?;
         let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
-        // The variable says whom client commands trust as a node. A shell that exports it must not widen the trust in origins.
+        // Trust `--ca-file` for origins only if it was given on the command line. `STRAIGHTWAY_CA_FILE` tells client commands which nodes
+        // to trust, so exporting it must not make the node trust more origins.
         if let Some(file) = global.ca_file.as_ref().filter(|_| is_typed("ca_file")) {
             self.more.origin_ca_file = Some(file.to_string_lossy().into_owned());
         }
@@ -93,7 +94,8 @@ impl ServeArgs {
         if !sources.more.origin.is_empty() {
             warn_of_origin(&routes);
         }
-        // If the file alone is the cause, its findings have the warning.
+        // Warn here only if `--host-header` or `--origin` is involved. If the configuration file alone causes the problem, its warnings
+        // already report it.
         if let Some(why) = loaded.more_options.host_header_warning()
             && (sources.more.host_header.is_some() || !sources.more.origin.is_empty())
         {
@@ -114,7 +116,7 @@ impl ServeArgs {
         });
         let ended = runtime.block_on(running.boxed_local());
         tracing.end();
-        // The node has ended. A thread that still waits for a file of the settings must not keep the process alive.
+        // The node has stopped. Limit the wait, so that a thread still blocked on reading a settings file cannot keep the process alive.
         runtime.shutdown_timeout(Duration::from_secs(1));
         ended?;
         Ok(announced?)
@@ -148,7 +150,8 @@ fn warn_of_mirrors(routes: &[RouteSettings], tables: usize) {
     }
 }
 
-/// Describes `route` for use in a warning about conflicting routes.
+/// Describes `route` for a warning about conflicting routes. `is_table` is true if the route is known to come from a `[[route]]` table in
+/// the configuration file.
 fn name_of(route: &RouteSettings, is_table: bool) -> String {
     match route.mirror.as_ref().filter(|_| !is_table) {
         Some(mirror) => format!("the mirror {}", mirror.preset.about().name),
@@ -190,8 +193,8 @@ impl Tracing {
     }
 }
 
-/// Limits iroh to warnings if the general level of `filter` is `info` and it does not name iroh. At `info`, iroh formats a span for every
-/// packet that a member sends, and enters one whenever a connection is polled.
+/// Appends `iroh=warn` to the log `filter` if its default level is `info` and it does not mention iroh, the cluster's networking library.
+/// This saves work: at `info`, iroh formats a span for every packet sent and enters one whenever a connection is polled.
 fn with_quiet_iroh(filter: &str) -> String {
     let is_info = filter.split(',').any(|directive| directive.eq_ignore_ascii_case("info"));
     if is_info && !filter.contains("iroh") {
@@ -209,11 +212,12 @@ fn log_to_stderr(json: bool) -> Tracing {
         .ok()
         .and_then(|filter| EnvFilter::builder().parse(with_quiet_iroh(&filter)).ok())
         .unwrap_or_else(|| EnvFilter::new(with_quiet_iroh("info")));
-    // A line that cannot be written is dropped: the terminal may be closed, and a message about it would end the node.
+    // Silently drop log lines that cannot be written. The terminal may be closed, and printing an error about that would terminate the
+    // node.
     let mut lines =
         tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
     if !std::io::stderr().is_terminal() {
-        // Escape codes for colours belong on a terminal, not in a file or a journal. Without NO_COLOR they are on.
+        // Disable colours, because escape codes do not belong in a file or a journal. They are on by default unless `NO_COLOR` is set.
         lines.set_ansi(false);
     }
     let lines = if json {
@@ -225,7 +229,8 @@ fn log_to_stderr(json: bool) -> Tracing {
     #[cfg(feature = "otel")]
     {
         let (layer, spans) = crate::cli::spans::start();
-        // A layer that is `None` would make the registry create the spans that the filter rejects.
+        // Add the layer only if it exists. Passing `None` as a layer would make the registry create even the spans that the log filter
+        // rejects.
         let _first = match layer {
             Some(layer) => registry.with(layer).try_init(),
             None => registry.try_init(),
@@ -234,7 +239,7 @@ fn log_to_stderr(json: bool) -> Tracing {
     }
     #[cfg(not(feature = "otel"))]
     {
-        // Set once per process, and this is its only place.
+        // The result can be ignored: the global subscriber is set once per process, and only here.
         let _first = registry.try_init();
         Tracing {}
     }
@@ -336,7 +341,7 @@ fn memory_line(memory: &MemoryStats) -> String {
         return "memory 0 for large objects, which pass through the page cache".to_owned();
     }
     let line = format!("memory up to {} for large objects", human_bytes(memory.setting));
-    // The limit is rounded down to whole frames.
+    // Ignore a difference of less than 2 MiB, because the limit is rounded down to a multiple of that size.
     if memory.setting.saturating_sub(memory.limit) < 2 << 20 {
         return line;
     }

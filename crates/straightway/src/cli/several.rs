@@ -29,7 +29,7 @@ impl FromArgMatches for TypedOptions {
     }
 
     fn from_arg_matches_mut(matches: &mut ArgMatches) -> Result<Self, Error> {
-        // First, because reading the options removes them from `matches`.
+        // Read the repeated flags first, because parsing `ServeOptions` removes them from `matches`.
         let [listen, cluster_advertise, origins, cache] = REPEATABLE_KEYS.map(|id| {
             let texts: Vec<String> = matches.get_many::<String>(id)?.cloned().collect();
             Some(texts.join(separator(id)))

@@ -12,7 +12,7 @@ use tracing_subscriber::registry::LookupSpan;
 pub(super) struct SpanExport(SdkTracerProvider);
 
 impl SpanExport {
-    /// Sends the remaining spans.
+    /// Flushes the remaining spans to the collector and shuts down the exporter.
     pub(super) fn end(self) {
         if let Err(error) = self.0.shutdown() {
             tracing::warn!(%error, "the last spans could not be sent");
@@ -28,7 +28,8 @@ where
     if std::env::var_os("OTEL_EXPORTER_OTLP_ENDPOINT").is_none() {
         return (None, None);
     }
-    // The exporter's HTTP client takes whatever TLS there is: ours. It may have been chosen before.
+    // Install `ring` as the process's default TLS provider, which the exporter's HTTP client uses. An error only means that a provider is
+    // already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let exporter = match opentelemetry_otlp::SpanExporter::builder().with_http().build() {
         Ok(exporter) => exporter,

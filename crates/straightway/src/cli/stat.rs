@@ -115,14 +115,15 @@ fn flatten(prefix: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
             }
         }
         Value::Null => {}
-        // An origin that has never answered has no latency.
+        // Omit a latency of 0, which means that the origin has never answered.
         _ if *value == 0 && prefix.starts_with("routes.origins.") && prefix.ends_with("_us") => {}
         Value::String(text) => rows.push(vec![prefix.to_owned(), text.clone()]),
         other => rows.push(vec![prefix.to_owned(), other.to_string()]),
     }
 }
 
-/// The most important statistics, in lines that fit a screen. Parts that the node does not have are left out.
+/// Formats the most important statistics from the `/api/stats` response `all`, to fit on one screen. Omits the sections for features that
+/// the node does not use.
 fn summary(all: &Value) -> Vec<String> {
     let number = |path: &str| number_at(all, path);
     let share = |part: u64, whole: u64| match whole {
@@ -221,7 +222,8 @@ fn number_at(all: &Value, path: &str) -> u64 {
     all.pointer(path).and_then(Value::as_u64).unwrap_or(0)
 }
 
-/// The lines about the node's health: the status, then each reason and its advice. Older nodes report no health.
+/// Formats the node's health as `(label, text)` lines: the status, then each problem and its advice. Returns no lines for older nodes,
+/// which do not report health.
 fn health_lines(all: &Value) -> Vec<(&'static str, String)> {
     let Some(status) = all["health"]["status"].as_str() else { return Vec::new() };
     let mut parts = vec![("health", status.to_owned())];

@@ -70,7 +70,8 @@ impl SyncArgs {
         files.add_folder(&self.folder, &prefix);
         let LocalFiles { found, skipped } = files;
         let mut is_complete = print_skipped(&skipped, global.quiet);
-        // A folder that is not mounted looks empty.
+        // Refuse `--delete` for an empty folder. An unmounted folder looks empty, and syncing it would delete every object under the
+        // prefix.
         if self.delete && found.is_empty() {
             let message = format!(
                 "{} has no files, so all objects below {prefix:?} would go; if this is meant, use purge",
@@ -140,7 +141,7 @@ impl SyncArgs {
                 continue;
             };
             if !self.dry_run {
-                // An object that has been replaced meanwhile stays.
+                // Send `If-Match`, so that an object replaced since the listing is not deleted.
                 let etag =
                     object["etag"].as_str().and_then(|etag| HeaderValue::try_from(etag).ok());
                 let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();

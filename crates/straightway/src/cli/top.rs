@@ -106,7 +106,7 @@ fn render_screen(ranking: &Ranking, by: &str, height: usize) -> String {
     let none = if ranking.urls.is_empty() { ": none" } else { "" };
     let title = format!("URLs by {by} in the last {} s{none} (Ctrl-C ends)", ranking.window_s);
     let lines = [title, String::new()].into_iter().chain(format_table(&ranking.urls));
-    // Go to the top and cut long lines. The cursor ends in a line of its own.
+    // Move the cursor to the top and disable line wrapping. The last line of the screen is left free for the cursor.
     let mut frame = String::from("\x1b[H\x1b[?7l");
     for line in lines.take(height.saturating_sub(1)) {
         frame.extend(["\x1b[2K", &line, "\n"]);

@@ -103,7 +103,7 @@ pub(super) fn improve_suggestions(
         if let Some(harmless) = filter_suggestions(suggested).filter(|_| tip.is_none()) {
             error.insert(kind, harmless);
         } else {
-            // It repeats a suggested flag.
+            // Remove the usage line too, because it would repeat the suggested flag.
             error.remove(ContextKind::Usage);
         }
     }
@@ -122,7 +122,8 @@ fn tip_for(command: &str, typed: &str) -> Option<&'static str> {
 
 fn filter_suggestions(suggested: ContextValue) -> Option<ContextValue> {
     match suggested {
-        // The likeliest name is the last. Without it, the others would mislead.
+        // clap puts the likeliest suggestion last. Show the list only if that one is safe to suggest, because the others alone would
+        // mislead.
         ContextValue::Strings(mut names) if names.last().is_some_and(|name| may_suggest(name)) => {
             names.retain(|name| may_suggest(name));
             Some(ContextValue::Strings(names))

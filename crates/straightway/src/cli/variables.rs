@@ -20,8 +20,8 @@ fn collect_variables<'a>(command: &'a Command, known: &mut Vec<&'a str>) {
     command.get_subcommands().for_each(|inner| collect_variables(inner, known));
 }
 
-/// Returns a warning if `name` is similar to a `known` environment variable. Other names are ignored, because other programs may set them:
-/// Kubernetes sets `STRAIGHTWAY_PORT` for a service called `straightway`.
+/// Returns a warning if `name` looks like a misspelling of a `known` environment variable. Other unknown names are ignored, because other
+/// programs may set them. For example, Kubernetes sets `STRAIGHTWAY_PORT` for a service called `straightway`.
 fn typo_warning(name: &str, known: &[&str]) -> Option<String> {
     let typed = name.to_ascii_uppercase();
     let is_ours = strsim::osa_distance(typed.get(..PREFIX.len())?, PREFIX) <= 3;

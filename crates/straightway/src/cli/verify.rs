@@ -52,7 +52,7 @@ impl VerifyArgs {
                 eprintln!("error: {}", escape_controls(&format!("{name}: {advice}")));
             }
         }
-        // A closed pipe counts as a success, which must not hide damage.
+        // Let a failed verification take precedence over a print error. A closed pipe exits with success, which would hide the damage.
         if report.sound { Ok(printed?) } else { Err(Failure::Printed) }
     }
 

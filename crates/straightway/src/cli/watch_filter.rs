@@ -26,7 +26,7 @@ impl EventFilter {
         if let Some(filter) = parse_name_unless_key(admin, &typed, true).await? {
             return Ok(Self::Name(filter));
         }
-        // Without a node, the feed's client waits for one.
+        // If resolving fails, use the prefix as typed. The node may not be running yet, and the feed client will wait for it.
         let resolved = if is_for_requests {
             None
         } else {

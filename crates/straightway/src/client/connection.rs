@@ -71,12 +71,12 @@ pub enum ClientError {
     Silent {
         /// Host and port.
         authority: String,
-        /// The operation that timed out.
+        /// What the node failed to do in time, worded to follow "has not" in the error message, such as `"answered"`.
         what: &'static str,
         /// The time limit.
         seconds: u64,
     },
-    /// A value that no HTTP header can hold.
+    /// A value cannot be sent in an HTTP header, because it contains a control character.
     #[error("the {what} holds a line break or another control character; take it out")]
     Header {
         /// What the invalid value was for, as shown in the error message.
@@ -159,7 +159,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node may send nothing while a response is expected.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Awaits `act` with the timeout `at_most`. On timeout, returns [`ClientError::Silent`] with `authority` and `what`.
+/// Awaits `act` for up to `at_most`. On timeout, returns [`ClientError::Silent`], whose message says that the host `authority` has not done
+/// `what`, such as `"answered"`.
 pub(super) async fn with_timeout<T>(
     authority: &str,
     what: &'static str,
@@ -272,7 +273,7 @@ impl Client {
         let Some(authority) = base.authority() else {
             return Err(refuse("it has no host".to_owned()));
         };
-        // A user name or path in the URL would not have the intended effect.
+        // Reject a user name or path in the URL, because the client would not use either as the user intends.
         if authority.as_str().contains('@') {
             return Err(refuse("it names a user; give the token with --token-file".to_owned()));
         }
@@ -297,8 +298,8 @@ impl Client {
         })
     }
 
-    /// Makes the client send each request without a body unauthenticated first, and retry with the token if the node demands it. This
-    /// protects the token, because a node may forward request headers to an origin.
+    /// Makes the client withhold its token until the node demands it, because a node may forward request headers to an origin. Requests are
+    /// first sent unauthenticated and then retried with the token. Requests with a body always carry the token.
     #[must_use]
     pub fn keep_token_back(mut self) -> Self {
         self.is_token_kept_back = true;
@@ -402,7 +403,7 @@ impl Client {
             .await
             .map_err(broken)?;
         boxed::spawn(async move {
-            // An error of the connection also ends the response body, which reports it.
+            // Ignore a connection error here, because reading the response body reports it too.
             drop(connection.await);
         });
         let has_body = body.is_some();
@@ -480,7 +481,7 @@ impl Client {
         let connected = TcpStream::connect((bare, port)).await.map_err(noted);
         let stream = connected
             .map_err(|source| ClientError::Connect { authority: authority.to_owned(), source })?;
-        // Otherwise the short head of a request would wait for its body.
+        // Disable Nagle's algorithm, so that the short request headers are sent without waiting for the body.
         drop(stream.set_nodelay(true));
         let Some(tls) = &self.tls else { return Ok(Box::pin(stream)) };
         let failed = |source| ClientError::Tls { authority: authority.to_owned(), source };
@@ -509,7 +510,7 @@ pub(super) async fn error_from_reply(method: Method, key: &str, reply: Reply) ->
         };
         detail = format!("{why}{note}");
     } else if detail.is_empty() {
-        // Answers to HEAD have no body.
+        // Supply a default message, because the response may have no body, as with `HEAD`.
         let why = match status {
             StatusCode::NOT_FOUND => "no such object",
             _ => "the node gives no reason",

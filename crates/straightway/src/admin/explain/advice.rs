@@ -38,7 +38,8 @@ pub(super) fn build(finding: &RequestFinding, route: &Route, path: &str) -> Advi
                 .to_owned(),
         );
     } else if let Some(reason) = finding.reason {
-        // A request like the last one is the one that the operator wonders about.
+        // If the reason is only that nothing fresh is stored, advise on why the last response was not stored. The operator is most likely
+        // asking about that request.
         let last = finding.last.as_ref().filter(|last| !last.is_outdated);
         let is_usual = matches!(reason, Reason::NotYetStored | Reason::Expired);
         advisor.advise(last.filter(|_| is_usual).map_or(reason, |last| last.reason));
@@ -148,7 +149,7 @@ impl Advisor<'_> {
             return self.add_sentence("A body that ends only with its connection is stored up to 1 MiB. No setting changes that, so have the origin \
                              send Content-Length or chunks.");
         }
-        // A body without a stated length is only known to have outgrown the limit.
+        // Treat a length of `max_object + 1` as unknown. A body without a stated length is only known to have exceeded the limit.
         let len = len.filter(|len| *len > max_object + 1);
         let wanted = len.unwrap_or(
             (max_object * CACHE_SIZE_FACTOR).max(MIB).min(largest_possible).max(max_object + 1),

@@ -1,4 +1,5 @@
-//! `/api/explain?url=&header=&host=`: what a `GET` would get now, why, and which setting would change it. No origin is asked.
+//! `/api/explain?url=&header=&host=` reports how the cache would handle a `GET` now, why, and which setting would change that. It never
+//! contacts an origin.
 mod advice;
 mod artifact;
 pub(crate) mod question;
@@ -63,7 +64,7 @@ async fn explain_target(
 ) -> Result<Explanation, Problem> {
     if let Some(proxy) = node.proxy() {
         let routes = proxy.routes.load_full();
-        // Clients may know the node by another name than the operator does.
+        // Try the operator's host first and then the host in the URL, because clients may reach the node by a different name.
         let found = (routes.resolve(&question.typed, &question.host))
             .or_else(|| routes.resolve(&question.typed, &host_in(&question.typed)?));
         if let Some(found) = found {
@@ -93,7 +94,7 @@ async fn explain_route(
     };
     remove_hop_by_hop(&mut fields);
     fields.remove(FROM_MEMBER);
-    // As on the data listener, the node's token is not the origin's.
+    // Remove `Authorization` if it holds one of the node's tokens, as the data listener does. Such a token is not meant for the origin.
     let token =
         node.tokens.is_any_presented(&fields).then(|| fields.remove(AUTHORIZATION)).flatten();
     let client = ClientInfo { is_https, token, ..ClientInfo::default() };
@@ -124,7 +125,7 @@ async fn explain_own_object(node: &NodeState, typed: &str) -> Result<Explanation
             target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
         key::from_target(path, query).map_err(|error| bad_request(error.to_string()))?.into_owned()
     } else {
-        // The checks are those of a request's path.
+        // Turn the bare key into a path, so that it is validated like the path of a request.
         let path = format!("/{}", typed.replace('%', "%25"));
         key::from_target(&path, None).map_err(|error| bad_request(error.to_string()))?.into_owned()
     };

@@ -1,4 +1,4 @@
-//! Says in a few sentences what a request would get, and why.
+//! Summarizes in a few sentences how the cache would handle a request, and why.
 use std::time::Duration;
 
 use straightway_proxy::explain::{RequestFinding, UnstoredResponse};

@@ -1,4 +1,5 @@
-//! The counters of each origin and each route at one moment. There can be many, so they are recorded less often than the sums.
+//! Snapshots of the per-origin and per-route counters. There can be many of these counters, so they are recorded less often than the node's
+//! totals.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

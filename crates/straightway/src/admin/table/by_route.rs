@@ -11,7 +11,7 @@ use crate::served::Served;
 /// The `(label value, count)` pairs of one metric.
 type Labelled = Vec<(&'static str, u64)>;
 
-/// The statistics of the routes that share one name, at one moment.
+/// A snapshot of the statistics for one route name. Routes that share a name are counted together.
 #[derive(Debug)]
 pub(in crate::admin) struct NamedRoute {
     id: RouteId,
@@ -49,7 +49,8 @@ pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
     },
 ];
 
-/// Collects the statistics of the routes that have an origin. Returns one entry per route name that is counted separately.
+/// Collects the statistics of the routes that have an origin, with one entry per route name. Routes without counters of their own share a
+/// single entry.
 pub(in crate::admin) fn collect_stats(routes: &Routes, served: &ServedStats) -> Vec<NamedRoute> {
     let mut named: Vec<NamedRoute> = Vec::new();
     for route in routes.iter().filter(|route| !route.settings.origins.is_empty()) {

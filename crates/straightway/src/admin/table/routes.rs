@@ -21,7 +21,7 @@ pub(in crate::admin) struct RoutingStats {
     pub(in crate::admin) by_route: Vec<NamedRoute>,
 }
 
-/// `(requests, bytes sent)` for one cache result, such as hit or miss.
+/// The number of requests and the number of bytes sent for one cache result, such as hit or miss.
 pub(in crate::admin) type ResultCounts = (u64, u64);
 
 /// Statistics of all routes together, under `routes` in `/api/stats`.
@@ -71,7 +71,7 @@ impl RoutingStats {
         }
     }
 
-    /// Requests and sent bytes, by result.
+    /// Returns the request count and the bytes sent for each cache result, such as `hit` or `miss`.
     pub(in crate::admin) fn results(&self) -> Vec<(String, ResultCounts)> {
         let RouteCounts { requests, sent_bytes, .. } = &self.served.total;
         let counts = requests.iter().copied().zip(sent_bytes.iter().copied());

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 pub enum Kind {
     /// Only grows while the node runs.
     Counter,
-    /// The state at this moment.
+    /// A current value, which can go up and down.
     Gauge,
 }
 
@@ -26,7 +26,7 @@ pub struct Stat<S: 'static> {
 }
 
 pub(super) fn group_json<S>(table: &[Stat<S>], stats: &S) -> Map<String, Value> {
-    // `collect` would compile a sort for each type of statistics.
+    // Insert in a loop to limit code size. `collect` sorts the entries, and that sort would be compiled again for each type `S`.
     let mut values = Map::new();
     for stat in table {
         values.insert(stat.name.to_owned(), Value::from((stat.read)(stats)));
@@ -43,8 +43,8 @@ pub(super) fn write_rows<S>(out: &mut String, prefix: &str, path: &str, table: &
     write_labelled_rows(out, prefix, path, "", table);
 }
 
-/// Appends a Markdown row for each statistic in `table`. The row shows the JSON path `{path}.{name}.{by}`, where `by` stands for the
-/// statistic's label. Pass an empty `by` for statistics without a label.
+/// Appends a Markdown row for each statistic in `table`, with its metric name `straightway_{prefix}_{name}` and its JSON path
+/// `{path}.{name}.{by}`. `by` is a placeholder for the label value, such as `REASON`, or empty if there is no label.
 pub(super) fn write_labelled_rows<S>(
     out: &mut String,
     prefix: &str,

@@ -9,7 +9,8 @@ use super::scan::{FolderScan, len_of, read_document};
 use super::source::{BundleSource, SourceError, check_blobs};
 use super::{hub_cache, own_model};
 
-/// Opens a folder as a bundle. If `name` is given (`--as`), the folder is imported as a user-supplied model with that name.
+/// Opens a folder as a bundle. If `name` is given (`--as`), the folder is imported as a user-supplied model with that name. Otherwise it
+/// must be an OCI image layout or a Hugging Face cache.
 pub(super) fn open(
     folder: &Path,
     name: Option<String>,

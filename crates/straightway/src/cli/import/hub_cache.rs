@@ -52,7 +52,8 @@ pub(super) fn open(
         }
         let mut snapshots = list_snapshots(&path, &repository, scan)?;
         if mode == ImportMode::Blobs {
-            // The hub knows a small file by git's SHA-1, so a mirror stores it beside its path in a snapshot.
+            // Small files must stay in their snapshots: the hub identifies them by Git SHA-1, so a mirror stores them by snapshot path.
+            // Large files that are symlinked are listed separately below.
             for (model, found) in &mut snapshots {
                 model.files.clear();
                 found.retain(|file| match &file.promised {
@@ -108,7 +109,7 @@ fn list_large_files(
         file.promised.is_some()
     });
     while !files.is_empty() {
-        // They are found by their SHA-256 alone, so any commit will do.
+        // Use a placeholder commit, because these files are looked up by their SHA-256 alone.
         let model =
             ArtifactRecord::new(KIND, repository.to_owned(), format!("{:040}", parts.len()));
         parts.push((model, files.split_off(files.len().saturating_sub(MAX_FILES_PER_MANIFEST))));
@@ -133,7 +134,8 @@ fn list_snapshots(
         let listed = read_file_list(folder, &snapshot);
         let mut found = scan.list(&snapshot, is_ignored)?;
         found.retain_mut(|file| {
-            // On a file system without links, the client puts the file itself there.
+            // Take the expected digest from the symlink's target, or else from the file list. On a file system without symlinks, the
+            // Hugging Face client puts the file itself in the snapshot.
             let linked =
                 fs::read_link(&file.path).ok().and_then(|blob| parse_digest(name_of(&blob)));
             let known = listed.as_ref().and_then(|all| all.get(&file.name));

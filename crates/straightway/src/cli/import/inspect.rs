@@ -39,8 +39,8 @@ enum Finding {
     /// A suspected problem, such as content that does not match the file's extension. It fails the import if an index file lists the file
     /// as a weight shard, and is otherwise a warning.
     Doubt(String),
-    /// The file seems truncated. This fails the import if an index file lists it as a shard, or if it is a weight file in a folder without
-    /// valid weights. Otherwise it is a warning.
+    /// The file seems truncated. This is only a warning, except in two cases that fail the import: an index file lists it as a weight
+    /// shard, or it holds weights and its folder has no other valid weights.
     Cut(String),
 }
 
@@ -88,7 +88,7 @@ impl Inspection<'_> {
                 let finding = match extension(stem) {
                     "safetensors" | "bin" if !error.is_data() => Finding::Fault(why),
                     "safetensors" => Finding::Doubt(why),
-                    // Datasets have indexes of other kinds.
+                    // Ignore the parse error, because datasets use similar names for other kinds of index.
                     _ => return,
                 };
                 self.findings.insert(name.to_owned(), finding);
@@ -110,8 +110,8 @@ impl Inspection<'_> {
         self.shards.extend(shards);
     }
 
-    /// Whether the folder has valid safetensors weights that clients prefer to the shards listed in `index`. If so, those shards may be
-    /// absent, as they are after downloading only `*.json` and `*.safetensors`.
+    /// Whether the folder has valid safetensors weights that clients prefer to the shards listed in the file `index`. If so, those shards
+    /// may be absent, for example after downloading only `*.json` and `*.safetensors`. `stem` is the part of `index` before `.index.`.
     fn has_preferred_weights(&self, index: &str, stem: &str) -> bool {
         if index.ends_with(".safetensors.index.json") {
             return self.is_valid_safetensors(stem);
@@ -171,8 +171,8 @@ impl Inspection<'_> {
             && !self.findings.contains_key(name)
     }
 
-    /// Checks for missing files among numbered shards that no index file lists. An interrupted copy can lack the index, because its name
-    /// sorts after the shards.
+    /// Checks for gaps among numbered weight shards that no index file lists. An interrupted copy can have shards but no index, because the
+    /// index's name sorts after theirs.
     fn check_shard_series(&mut self) {
         let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
         for name in
@@ -184,11 +184,12 @@ impl Inspection<'_> {
         }
         for (series, present) in all {
             let Some((lowest, first)) = present.first_key_value() else { continue };
-            // Beside other weights, they may be the remains of an earlier checkpoint.
+            // Treat the shards as the model only if there are no other weights beside them. Otherwise they may be left over from an earlier
+            // checkpoint.
             let is_model = self.is_valid_safetensors(first)
                 && !self.shards.iter().any(|shard| parent(shard) == parent(first))
                 && !self.is_valid_safetensors(&format!("{}.safetensors", series.prefix));
-            // Datasets count from 0, and models from 1.
+            // Shard numbers start at 0 in datasets and at 1 in models.
             let numbers = (usize::from(*lowest > 0)..).take(series.total);
             let mut absent = numbers.filter(|number| !present.contains_key(number)).peekable();
             let why = format!(
@@ -303,7 +304,8 @@ fn check_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>
             cut("is a zip archive without its end")
         }
         "json" if is_configuration(name) && len <= MAX_DOCUMENT_BYTES => {
-            // Other errors mean nothing, because Python also writes and reads `NaN`.
+            // Report only truncated JSON. Other parse errors do not imply damage, because Python writes and accepts non-standard values
+            // such as `NaN`.
             let parsed = serde_json::from_reader::<_, IgnoredAny>(BufReader::new(text.chain(file)));
             parsed.err().filter(serde_json::Error::is_eof).and(doubt("ends within its JSON"))
         }

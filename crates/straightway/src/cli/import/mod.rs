@@ -86,9 +86,11 @@ impl ImportArgs {
             .inspect(move |bytes: &bytes::Bytes| shown.advance(bytes.len() as u64));
         let body = StreamBody::new(pieces.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
         let (failure, mut failed) = tokio::sync::oneshot::channel();
-        // The runtime would wait for a blocking task, which may be reading a silent pipe when the node refuses.
+        // Use a plain thread, because the runtime would wait for a `spawn_blocking` task. That task could still be blocked on an idle pipe
+        // when the node rejects the import.
         std::thread::spawn(move || {
-            // Before the body ends, so that the node's complaint about a cut does not hide the cause.
+            // Report the error before dropping `sender`, which ends the request body. Otherwise the node's error about a truncated bundle
+            // could hide the real cause.
             if let Err(error) = source.send(&sender) {
                 drop(failure.send(error));
             }

@@ -36,7 +36,8 @@ pub(super) fn open(
         format!("the hidden file {} is published to all clients of the mirror", file.name)
     }));
     let model = ArtifactRecord::new(RecordKind::HuggingFace, repository, commit_of(&files));
-    // A version that lacks a file must not replace a working one. The node gives the branch to the first version anyway.
+    // Point `main` at this version only if no file was omitted, so that an incomplete version never replaces a working one. The node always
+    // assigns `main` to a model's first version.
     let tags = scan.has_no_omissions().then(|| HubRequest::MAIN.to_owned()).into_iter().collect();
     let description = card::read_description(&found, scan);
     scan.build_bundle(
@@ -74,7 +75,8 @@ fn check_model(
     let doubts = inspect(folder, &listed)?;
     scan.set_progress_total(found.iter());
     let files = scan.check(found);
-    // Hashing takes minutes, in which a shard may be rewritten or turn out to be unreadable.
+    // Inspect the model again if the files have changed. Hashing takes minutes, during which a shard may be rewritten or turn out to be
+    // unreadable.
     let hashed: FileLengths = files.iter().map(|file| (file.name.clone(), file.size)).collect();
     scan.warn(if hashed == listed { doubts } else { inspect(folder, &hashed)? });
     Ok(files)

@@ -18,7 +18,7 @@ const MAX_ENTRIES: usize = 200_000;
 /// Maximum length of a percent-encoded file name. The name becomes part of a cache key, which is limited to 2 KiB.
 const MAX_ENCODED_BYTES: usize = 1536;
 
-/// A file that is yet to be read.
+/// A file that the folder scan has found but not yet hashed.
 pub(super) struct FoundFile {
     /// The file's name within its model.
     pub(super) name: String,
@@ -198,7 +198,8 @@ impl FolderScan {
     }
 }
 
-/// Lists the entries of `folder`, up to [`MAX_ENTRIES`] + 1. Returns an empty list if `folder` is not a folder.
+/// Lists the entries of `folder`. Stops at [`MAX_ENTRIES`] + 1, so that the caller can detect that there are too many. Returns an empty
+/// list if `folder` is not a folder.
 pub(super) fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
     if !folder.is_dir() {
         return Ok(Vec::new());

@@ -42,7 +42,7 @@ fn is_secret(path: &Path) -> bool {
 
 fn has_private_key(path: &Path) -> bool {
     let read = || read_up_to(&mut File::open(path)?, MAX_KEY_BYTES);
-    // Opening a pipe would block.
+    // Read only regular files, because opening a named pipe would block.
     path.is_file()
         && read().is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("PRIVATE KEY-----"))
 }

@@ -45,9 +45,9 @@ pub(super) enum SourceError {
 pub(super) enum BundleSource {
     /// A stream whose entries are already in the order in which `export` writes them.
     Stream(PathBuf, Box<dyn Read + Send>),
-    /// A file, with the offset of each blob.
+    /// A tar file: its path, its parsed contents, the open file, and a map from each blob's digest to its byte offset.
     Archive(PathBuf, BundleContents, File, BTreeMap<String, u64>),
-    /// A folder, with the path of each blob.
+    /// A folder: the bundle's contents, and a map from each blob's digest to its local path.
     Folder(BundleContents, BTreeMap<String, PathBuf>),
 }
 

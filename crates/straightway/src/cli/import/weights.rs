@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 
 /// Maximum size of a safetensors header, as the format defines it. Also used as the size limit for shard index files.
 const MAX_JSON_BYTES: u64 = 100_000_000;
-/// Maximum number of shards in a model. Shard file names have five-digit numbers.
+/// Maximum number of weight shards in a model, which follows from the five-digit numbers in shard file names.
 const MAX_SHARDS: usize = 100_000;
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 

@@ -1,4 +1,4 @@
-//! `warm`: has a node fetch files, models, images and packages before clients ask for them.
+//! `warm`: makes a node prefetch files, models, images and packages before clients ask for them.
 mod login;
 
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ pub(super) struct WarmArgs {
     token_file: Option<PathBuf>,
 }
 
-/// Shows the progress and the failures.
+/// Shows the progress, warnings and failures of a `warm` run on the terminal.
 struct Terminal<'a> {
     global: &'a GlobalOptions,
     bar: Mutex<TransferBar>,
@@ -104,7 +104,7 @@ impl WarmArgs {
             Err(error @ WarmError::NoRoom(_)) => warming.fail_all(&error),
             result => result?,
         }
-        // A keep says by itself which files were chosen.
+        // Tell the node which files were selected. This is unnecessary with `--keep`, whose request already lists the selected files.
         if let Some(choice) = warming.choice().filter(|_| keeping.is_none()) {
             let admin =
                 listeners::admin_client(global, self.token_file.as_ref()).await.map(HttpTransport);
