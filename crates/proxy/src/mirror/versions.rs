@@ -159,7 +159,7 @@ impl MirrorService {
             .ok_or_log("an index cannot be fetched");
         match index {
             Some(index) => find_entry(index, search).await,
-            // The client's credentials do not go to the host of a file, so the index may be closed to this request.
+            // Use the known entry. A request for a file on another host lacks the client's credentials, which the index may require.
             None => Ok(Some(listed)),
         }
     }
@@ -292,7 +292,7 @@ impl MirrorService {
                 self.versions.links.insert(key, ());
             }
             self.versions.links.get(key)?;
-            // A link that one login is shown proves nothing about that of another, which the index may not even check.
+            // Hash the credentials too. A link shown to one user proves nothing for another, whose credentials the index may not check.
             let digits = digest.as_deref().unwrap_or_default();
             let login = route_and_credentials(client).1;
             let login = login.map(HeaderValue::as_bytes).unwrap_or_default();
@@ -330,7 +330,7 @@ impl MirrorService {
             let read =
                 |rule| self.fetch_index(client, route_and_credentials(client).1, &index.page, rule);
             let mut stored = read(LifetimeRule::Stored).await?;
-            // The version that the client has got may not have been stored, and the finding lasts as long as that version does.
+            // Revalidate if the stored index is not the client's version, because the search result is cached for the client's version.
             if self.versions.is_other_version(index, stored.head.headers()) {
                 stored = read(LifetimeRule::Since(index.since_ms)).await?;
                 if stored.result.served == Served::Stale {
