@@ -227,7 +227,7 @@ pub struct Client {
     is_token_kept_back: bool,
     /// Whether requests ask the node to resolve the key first, because the user may have entered a path or URL instead of an object key.
     is_key_typed: bool,
-    /// Whether to ask the node to reject a `PUT` or `HEAD` that a route would forward to an origin.
+    /// Whether the node should accept only its own objects' keys, and reject a `PUT` or `HEAD` that it would forward to an origin.
     are_keys_own: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
     /// A note for error messages that says where the node's address and the token were configured.
@@ -308,7 +308,7 @@ impl Client {
 
     /// Configures the client to read `name` as the user entered it: an object key, or a path or URL served by a route.
     pub(crate) fn for_name(mut self, name: &str) -> Self {
-        // Any other name has the same request with and without a route.
+        // A name with no leading `/` and nothing to encode needs no resolving: it gives the same request as a key or as a path.
         self.is_key_typed =
             name.starts_with('/') || Self::key_path(name).strip_prefix('/') != Some(name);
         self
@@ -372,7 +372,7 @@ impl Client {
             if self.is_token_kept_back && self.token.is_some() && body.is_none() {
                 let reply =
                     self.send_once(method.clone(), path, headers.clone(), None, false).await?;
-                // After an origin's 401, a token that the node does not know would be passed on to that origin.
+                // Retry with the token only after the node's own 401. After an origin's 401, an unrecognized token would reach that origin.
                 let mut challenges = reply.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
                 let is_of_node = challenges
                     .any(|challenge| challenge.as_bytes().ends_with(b" realm=\"straightway\""));
