@@ -9,12 +9,12 @@ pub(crate) fn open_beneath(folder: &Path, inside: &Path) -> io::Result<Option<Fi
     use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
     use rustix::io::Errno;
 
-    // Opening a pipe must not wait for its writer.
+    // `NONBLOCK` keeps the open from waiting for a writer if the path is a FIFO.
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
     match openat2(File::open(folder)?, inside, flags, Mode::empty(), resolve) {
         Ok(file) => Ok(Some(file.into())),
-        // An old kernel, or a sandbox that does not know the call.
+        // `openat2` is unavailable, because the kernel is old or a sandbox blocks the call.
         Err(Errno::NOSYS | Errno::PERM) => Ok(None),
         Err(error) => Err(error.into()),
     }

@@ -21,7 +21,7 @@ pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut
             fields.remove(name);
         }
     }
-    // The hub itself signs the URLs of uploads, and those on its storage hosts.
+    // Keep the query's signature on uploads and on URLs of the hub's storage hosts, because the hub itself signed those URLs.
     if let Some(unsigned) = without_signature(uri)
         && method.is_safe()
         && !matches!(route.locate(uri, ""), MirrorRouting::Cached(located) if located.elsewhere.is_some())

@@ -1,4 +1,4 @@
-//! The settings of a request's route that the steps of a mirror ask for.
+//! Accessors for the route settings that a mirror needs while it handles a request.
 use super::ProxyRequest;
 
 impl ProxyRequest {

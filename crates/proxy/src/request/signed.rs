@@ -29,7 +29,7 @@ pub(super) fn is_signed(headers: &HeaderMap, query: Option<&str>) -> bool {
             text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
         })
     };
-    // One pass over the names is cheaper than a search for each.
+    // One pass over the header names is cheaper than a separate lookup of each signature header.
     let signs = |name: &HeaderName| match name.as_str() {
         "signature" => true,
         "authorization" => begins(headers[name].as_bytes(), &SCHEMES),

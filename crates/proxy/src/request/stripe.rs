@@ -1,8 +1,8 @@
 //! The headers that cluster members exchange about a *striped* body, whose slices are spread across members.
 use http::{HeaderName, HeaderValue};
 
-/// The header that carries the [`StripeRole`] in requests between members. It has the `x-forwarded-` prefix because earlier releases strip
-/// such headers from client requests too. With any other name, they would relay a value forged by a client.
+/// The header that carries the [`StripeRole`] in requests between members. Clients must not be able to forge it. Its name begins with
+/// `x-forwarded-` because even members on older releases strip such headers from client requests.
 pub(crate) const STRIPE_ROLE_HEADER: HeaderName = HeaderName::from_static("x-forwarded-stripe");
 /// The header that carries the [`StripeLayout`] in a response to a member. Such a response has the headers for the whole body, but no
 /// content.
@@ -23,9 +23,9 @@ pub(crate) enum StripeRole {
     Slice { index: u64, is_use: bool },
     /// Asks which slices the member has.
     Survey,
-    /// Asks which slices the member has, and for the checksums of the unverified ones.
+    /// Asks which slices the member has, and for the checksums of the slices that have not yet passed the body's digest check.
     Checksums,
-    /// Asks for the checksums of the verified slices.
+    /// Asks for the checksums of the slices that have passed the body's digest check.
     RightSums,
     /// Reports that a client has received corrupt bytes, so no member may let that download complete.
     Damaged,
@@ -54,7 +54,7 @@ impl StripeRole {
         Some(match value.to_str().ok()? {
             "head" => Self::TakesHead,
             "survey" => Self::Survey,
-            // An earlier version asks for "checksums", and means another kind.
+            // The value is not "checksums", because older releases use that word to request a different kind of checksum.
             "crc32c" => Self::Checksums,
             "right-sums" => Self::RightSums,
             "damaged" => Self::Damaged,

@@ -22,13 +22,14 @@ impl Route {
                 None => vec![preset.path_on(&normalize_host(url), path)],
             },
         };
-        // The origin's index vouches for the file, so it belongs to the package that its path names.
+        // This file is fetched only if the origin's index links to it. It therefore belongs to the package named in its path, so list the
+        // path without the host too.
         if located.needs_link {
             names.push(path.to_owned());
         }
         let route_path = &self.settings.path;
         let typed = uri.path().strip_prefix(route_path).unwrap_or_default();
-        // Unless the query has chosen the host.
+        // Add the path as the client wrote it, unless it names another resource without its query. A query can select the upstream host.
         if self.place_of(typed) == Some((located.place.host.clone(), path.to_owned())) {
             names.push(typed.to_owned());
         }
@@ -49,7 +50,8 @@ impl Route {
         let preset = mirror.preset;
         let mut names = vec![path.to_owned()];
         names.extend(preset.described_path(path));
-        // Presets add or rename a first folder (`library/`, `simple/`), and know the default registry by name.
+        // Find the other spellings that resolve to `path`. A preset may add or rename the first folder (`library/`, `simple/`), or accept
+        // the default registry's name as a prefix.
         if let Some((_, rest)) = path.split_once('/') {
             let others = [
                 rest.to_owned(),

@@ -21,8 +21,8 @@ pub(crate) enum ServerTrust {
 }
 
 impl RouteSettings {
-    /// Checks whether the route may contact the server of `url`, a link or redirect from its origin. Returns the reason, or `None` if the
-    /// server is forbidden.
+    /// Returns why the route may contact the server of `url`, or `None` if it must not. `url` is a link or redirect from the route's
+    /// origin.
     pub(crate) fn trust_for(&self, url: &Uri) -> Option<ServerTrust> {
         let scheme = url.scheme()?;
         let authority = url.authority()?;
@@ -110,7 +110,7 @@ pub(crate) fn is_public(address: IpAddr) -> bool {
     };
     let embedded = |high: u16, low: u16| Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
     match address.segments() {
-        // NAT64 and 6to4 lead to the IPv4 address inside.
+        // NAT64 and 6to4 addresses forward to an embedded IPv4 address, so check that address.
         [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => {
             is_public_v4(embedded(high, low))
         }

@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::settings::{BucketSettings, HostHeader, OriginAddress, QueryRule};
 use super::{Route, spelling};
 
-/// The bytes that AWS Signature Version 4 percent-encodes. All servers decode this form the same way, even if the text contains `+`.
+/// The bytes that AWS Signature Version 4 percent-encodes in a query. They include `+`, so all servers decode the result the same way.
 const QUERY_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The bytes that AWS Signature Version 4 percent-encodes in a path, where `/` stays literal.
@@ -84,7 +84,7 @@ impl Route {
             .ok_or(NoObject::Path)?;
         let mut sent = normalize_encoding(target.path(), PATH_ENCODE_SET);
         let mut separator = "?";
-        // An empty parameter counts too, because it would give the object a further key.
+        // Reject empty parameters too, because they would give the same object another cache key.
         for parameter in target.query().into_iter().flat_map(|query| query.split('&')) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             let is_named = |listed: &String| percent_decode_str(name).eq(listed.bytes());
@@ -201,7 +201,7 @@ fn is_valid_object_name(path: &str) -> bool {
 /// Whether a host is like `BUCKET.s3.REGION.amazonaws.com`.
 fn is_aws_bucket_host(host: &str) -> bool {
     let host = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com");
-    // The endpoints of private networks have labels before `s3` in both styles.
+    // Exclude VPC endpoints (`vpce`). Their host names have labels before `s3` even when the bucket is in the path.
     host.filter(|host| host.rsplit('.').next() != Some("vpce")).is_some_and(|host| {
         host.split('.').skip(1).any(|label| label == "s3" || label.starts_with("s3-"))
     })

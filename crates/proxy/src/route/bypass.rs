@@ -3,7 +3,8 @@ use http::Uri;
 
 use super::{Route, ServerTrust};
 
-/// Maximum number of servers per route for which a warning is logged that clients bypass the node.
+/// A route logs one warning for each server that its clients are sent to directly, bypassing the node. This is the maximum number of such
+/// warnings per route.
 const MAX_WARNINGS: usize = 32;
 
 impl Route {

@@ -30,19 +30,19 @@ pub(super) struct OriginFinding {
     centre: Option<Centre>,
     /// When a response last showed whether the origin is another Straightway mirror.
     noted: Option<Instant>,
-    /// The time of the last attempt to detect an upstream mirror, used to rate-limit attempts. Set when a slow probe ends or a background
-    /// probe starts.
+    /// When the node last probed whether the origin is another Straightway mirror. Used to rate-limit probes. Set when a slow probe ends or
+    /// a background probe starts.
     attempted: Option<Instant>,
 }
 
 impl Centre {
-    /// Rewrites a `link` from the upstream mirror's public base URL to its configured origin URL. Also accepts the public path on the
-    /// origin's host, which results from resolving a relative link. Returns `None` for other links.
+    /// Replaces the `self.public` prefix of `link` with `self.origin`, or returns `None` if `link` lacks that prefix. The link may have the
+    /// host of either address, because relative links resolve to the origin's host.
     fn rewrite_to_origin(&self, link: &Uri) -> Option<Uri> {
         let target = link.path_and_query()?.as_str();
         let rest = target.strip_prefix(self.public.path())?;
         let is_public = if host_of(link) == host_of(&self.origin) {
-            // One path may begin with the other, and the longer one decides.
+            // The link may start with both the public path and the origin's path. The longer match wins.
             target.strip_prefix(self.origin.path()).is_none_or(|below| below.len() >= rest.len())
         } else {
             host_of(link) == host_of(&self.public)
@@ -60,8 +60,8 @@ impl Route {
         self.finding.lock().centre.is_some()
     }
 
-    /// Whether it is time to check if the origin is a centre (an upstream Straightway mirror). Always false for a preset's default public
-    /// service.
+    /// Whether it is time to check if the origin is a centre (an upstream Straightway mirror). Always false if the mirror uses its built-in
+    /// origin, such as `pypi.org`.
     pub(crate) fn needs_centre_probe(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| !mirror.is_public)
             && self.finding.lock().noted.is_none_or(|noted| noted.elapsed() >= PROBE_INTERVAL)
@@ -69,7 +69,8 @@ impl Route {
 
     /// Records whether the origin is itself a Straightway mirror. `centre` holds that mirror's addresses, or `None` if none was detected.
     ///
-    /// A mirror detected earlier is not forgotten on `None`. It may just be down, with its reverse proxy responding in its place.
+    /// Passing `None` does not clear a mirror that was detected earlier. That mirror may just be down, with its reverse proxy responding
+    /// instead.
     pub(crate) fn note_centre(&self, centre: Option<Centre>) {
         let mut finding = self.finding.lock();
         finding.noted = Some(Instant::now());
@@ -97,8 +98,8 @@ impl Route {
         self.finding.lock().centre.take()
     }
 
-    /// Whether requests for non-origin hosts should wait until the node has checked if its origin is another Straightway mirror, through
-    /// which they would be sent. False once any check has been conclusive or slow.
+    /// Whether requests for hosts other than the origin should wait for a probe of the origin. If the probe finds another Straightway
+    /// mirror there, those requests go through that mirror. Returns `false` once a probe has given an answer or has been slow.
     pub(crate) fn waits_for_probe(&self) -> bool {
         let finding = self.finding.lock();
         finding.noted.is_none() && finding.attempted.is_none()

@@ -19,7 +19,7 @@ impl ServedHost {
         }
     }
 
-    /// The name.
+    /// Returns the host name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -34,7 +34,7 @@ pub enum HostPattern {
     Below(String),
 }
 
-/// An entry of `allow_hosts`.
+/// An entry of a route's `allow_hosts` setting, which lists the servers that the route may contact besides its origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowedHost {
     /// The allowed scheme. `None` means the scheme of the route's origin.

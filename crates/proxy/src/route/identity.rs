@@ -31,7 +31,7 @@ impl Route {
         let MirrorRouting::Cached(located) = self.locate(uri, "") else {
             return self.key(host, uri);
         };
-        // A key that was too long no longer tells its URL.
+        // Skip a key with a `#`. Such a key was too long and was truncated, so its URL cannot be recovered.
         let spelled = located.spelled.map(|spelled| spelled.key).filter(|key| !key.contains('#'));
         spelled.unwrap_or(located.target.key)
     }
@@ -41,7 +41,8 @@ impl Route {
         self.settings.mirror.as_ref().is_some_and(|mirror| mirror.preset.ignores_case())
     }
 
-    /// The key prefixes of the branches, tags and indexes that a successful write to this path may have changed.
+    /// Returns the cache key prefixes to invalidate after a successful write to `path`. They cover the branches, tags and indexes that the
+    /// write may have changed.
     pub(crate) fn prefixes_changed_by(&self, path: &str) -> Vec<String> {
         let (Some(mirror), Some(root)) = (&self.settings.mirror, self.root()) else {
             return Vec::new();

@@ -9,7 +9,7 @@ use super::settings::HostHeader;
 pub struct MirrorKeys {
     /// The prefix of the mirror's cache keys. It stands in for the current origin URL, which may have changed.
     pub root: String,
-    /// The host and path that identify the route in cache keys that are private to it.
+    /// The route's host and path. They identify the route in the keys of cache entries that other routes must not share.
     pub path: String,
     /// Other `host/path` prefixes at which the route was served after [`Self::path`] was recorded. Cached documents may contain links to
     /// any of them.
@@ -22,7 +22,8 @@ impl Route {
         self.inherited_keys.as_ref().map(|keys| keys.root.clone()).or_else(|| self.origin_url())
     }
 
-    /// The host and path that identify this route in its private cache keys. See [`MirrorKeys::path`].
+    /// Returns the host and path that identify this route in the keys of cache entries that other routes must not share. See
+    /// [`MirrorKeys::path`].
     pub fn key_path(&self) -> String {
         self.inherited_keys.as_ref().map_or_else(|| self.host_and_path(), |keys| keys.path.clone())
     }
@@ -43,7 +44,8 @@ impl Route {
             .filter(|path| *path != self.settings.path)
     }
 
-    /// The route's present origin URL, host and path, as [`MirrorKeys`].
+    /// Returns the route's two ends as currently configured: the origin URL, and the host and path that clients use. Ignores any
+    /// [`MirrorKeys`] inherited from an earlier configuration.
     pub fn ends(&self) -> MirrorKeys {
         MirrorKeys {
             root: self.origin_url().unwrap_or_default(),
@@ -66,8 +68,8 @@ impl Route {
         Some(format!("{}{}", keys.root, url.strip_prefix(&self.origin_url()?)?))
     }
 
-    /// Returns the saved `keys` if they differ from what the route's current settings would give. Always returns `None` if the route's
-    /// cache keys contain the client's host.
+    /// Returns `keys`, which were saved under an earlier configuration, if the route should go on using them. Returns `None` if they match
+    /// the current settings, or if the route's cache keys contain the client's host.
     pub(super) fn keys_to_inherit(&self, keys: Option<MirrorKeys>) -> Option<MirrorKeys> {
         keys.filter(|keys| *keys != self.ends() && self.settings.host_header != HostHeader::Client)
     }

@@ -21,7 +21,7 @@ impl Routes {
     /// Returns non-overlapping key prefixes that cover all responses of the mirrors of `kind`. Except for model hubs, these are just
     /// `http://` and `https://`, because files may come from any server.
     pub(crate) fn key_prefixes_of(&self, kind: &'static dyn Preset) -> Vec<String> {
-        // Layers and packages may lie on any server.
+        // Image layers and packages may come from any server, so match every URL.
         if !kind.is_hub() {
             return ["http://", "https://"].map(str::to_owned).into();
         }

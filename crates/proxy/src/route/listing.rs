@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FileListing {
-    /// Responses that were requested before this time are older than the index. In milliseconds since the Unix epoch.
+    /// A cached response counts as older than the index if it was requested before this time, in Unix milliseconds.
     pub(crate) since_ms: u64,
     /// The file's digest in the index.
     pub(crate) digest: Option<String>,

@@ -31,14 +31,15 @@ impl Route {
             let OriginAddress::Server { scheme: origin_scheme, authority, .. } = origin else {
                 return false;
             };
-            // Applications take the scheme from `X-Forwarded-Proto`. Any other one, or the same URL with another scheme, is a redirect to
-            // that scheme, which the node would not follow.
+            // Accept the origin's scheme, and also the client's, which applications read from `X-Forwarded-Proto`. A redirect to any other
+            // scheme, or one that changes only the scheme, must stay unchanged, because the node would not switch schemes itself.
             (scheme == origin_scheme
                 || scheme == client_scheme && url.path_and_query() != Some(&sent.path_and_query))
                 && (names(authority.as_str().as_bytes()) || names(sent.host.as_bytes()))
         })?;
         let own_path = &self.settings.path;
-        // An origin that knows the node's name has made the URL for clients. With another scheme, a path would lose the redirect.
+        // Leave the URL unchanged if the origin already built it for clients, with the node's host name. If the URL switches schemes,
+        // rewriting it to a bare path would also lose the switch.
         if names(client_host.as_bytes())
             && (place.base == *own_path
                 || scheme != client_scheme
@@ -49,7 +50,8 @@ impl Route {
         let rest = url.path().strip_prefix(place.base.as_str())?;
         let is_inside = place.base.ends_with('/') || rest.is_empty() || rest.starts_with('/');
         let path = format!("{own_path}{rest}");
-        // Two slashes would begin a host, and browsers take a backslash for a slash.
+        // Put `/.` before a path that starts with two slashes, which clients would read as a host name. Browsers treat a backslash as a
+        // slash.
         let guard = if path.starts_with("//") || path.starts_with("/\\") {
             "/."
         } else if path.is_empty() {
@@ -58,7 +60,7 @@ impl Route {
             ""
         };
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        // The origin would not get the parameters that the route drops, and would redirect again.
+        // Do not rewrite a URL with query parameters that the route drops. The origin would never receive them, and would redirect again.
         let mut kept = String::new();
         query::push_filtered(
             &mut kept,

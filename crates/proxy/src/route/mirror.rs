@@ -68,7 +68,8 @@ impl LocatedResource {
     pub(crate) fn set_listing(&mut self, listing: FileListing) {
         if let Some((id, (url, _))) = listing.link_id.as_ref().zip(self.target.key.split_once('?'))
         {
-            // No target has a `#`, so only a client that holds a link of the index gets this key.
+            // Clients cannot forge this key, because request targets never contain `#`. Only a client that has a link from the index can
+            // reach it.
             let mut key = format!("{url}#link-{id}");
             shorten(&mut key);
             let key = std::mem::replace(&mut self.target.key, key);
@@ -87,8 +88,8 @@ impl RouteSettings {
         format!("https://{}.invalid", preset.about().name).parse()
     }
 
-    /// Gives a mirror that has no URL and a non-default path its own placeholder origin. Otherwise it would share cache entries with the
-    /// mirror at the default path.
+    /// Derives a unique placeholder origin from the route's path, if the mirror has no origin URL and is not at its default path. Cache
+    /// keys contain the origin, so the mirror would otherwise share entries with the one at the default path.
     pub(super) fn make_placeholder_unique(&mut self) {
         let Some(about) = self
             .mirror
@@ -154,14 +155,14 @@ impl RouteSettings {
         route.policy.default_lifetime = Some(DEFAULT_TTL);
         route.policy.not_found_lifetime = Some(DEFAULT_TTL);
         route.policy.stale_if_error = Duration::MAX;
-        // Only the node itself asks for a validation, because the directives of clients are dropped.
+        // Revalidation needs no rate limit here. A mirror drops its clients' cache directives, so only the node itself can request one.
         route.policy.client_validation_interval = Duration::ZERO;
         Ok(route)
     }
 }
 
 impl Routes {
-    /// Whether a mirror may have more cache entries for the URL `key`, under keys of the form `key#suffix`.
+    /// Whether a mirror may have stored other forms of the resource at the URL `key`. Their cache keys look like `key#suffix`.
     pub fn may_have_forms(&self, key: &str) -> bool {
         let Ok(url) = key.parse::<Uri>() else { return false };
         self.all.iter().any(|route| {
@@ -170,7 +171,8 @@ impl Routes {
                 .settings
                 .trust_for(&url)
                 .or(route.url_of(key).starts_with(&route.key_start).then_some(ServerTrust::Origin));
-            // The keys of blobs continue the root of their service. Only pages end with a slash, and no link leads to one.
+            // A URL that ends with a slash counts only if it may be an index page, and links to other hosts never lead to one. It could
+            // otherwise be a service's root URL, which prefixes the keys of all files stored by digest.
             let may_be_page =
                 !mirror.preset.about().has_large_files && reach != Some(ServerTrust::Public);
             reach.is_some() && (may_be_page || !key.ends_with('/'))
@@ -229,11 +231,13 @@ impl Route {
             self.move_to_origin(preset, &mut place);
         }
         let is_usual = is_simple && query.as_deref() == typed_query;
-        // The answer is stored for all spellings, so the origin gets only those that real clients need.
+        // Decide whether to send the client's spelling of the URL to the origin. All spellings share the cached response, so forward only
+        // the spellings that real clients need.
         let mut spelled = if is_usual || query.is_none() && spelling::has_needless_escape(typed) {
             None
         } else {
-            // Unless a spelling hides from the preset what it would change, such as a host.
+            // Keep the client's spelling only if it resolves to the same host and path. Percent-encoding could hide a part that the preset
+            // would rewrite, such as a host.
             read(typed, typed_query).filter(|as_typed| {
                 *as_typed != place
                     && as_typed.host == place.host
@@ -269,7 +273,7 @@ impl Route {
         Some(MirrorRouting::Cached(Box::new(located)))
     }
 
-    /// Rewrites `place` relative to the origin, if its explicit host and path point into one of the route's origins.
+    /// If `place` names one of the route's origins by host and path, clears its host and makes its path relative to that origin.
     pub(super) fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
         let below = place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
             let scheme = self.scheme_of(&host.parse().ok()?);
@@ -345,7 +349,8 @@ impl Route {
         let is_of_preset = matches!(mirror.preset.about().service,
             Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
         let is_named = is_of_preset || self.settings.allowed_scheme(&authority).is_some();
-        // The route's credentials must not open other paths of the origin's server to clients.
+        // Require a link from the index for an unlisted host, and for a path on the origin's server outside the origin URL. Clients could
+        // otherwise read any path there with the route's credentials.
         let needs_link =
             self.relative_to_origin(&url).is_none() && (!is_named || self.is_origin(&url));
         if resource.is_located_by_index
@@ -376,7 +381,7 @@ impl Route {
         let route_path = &self.settings.path;
         let url = &self.with_configured_address(url.clone());
         if let Some(rest) = self.relative_to_origin(url) {
-            // Two slashes would begin a host.
+            // Reject a path that starts with two slashes, because clients would read it as a host name.
             return Some(format!("{route_path}{rest}")).filter(|path| !path.starts_with("//"));
         }
         let scheme = url.scheme()?;

@@ -113,7 +113,8 @@ pub struct Route {
     id: RouteId,
     /// The [`Routes::number`] of the routing table that contains this route.
     pub(crate) routes: u64,
-    /// The route's path prefix, decoded and resolved in each way that an origin server might use, in the order of [`reading::all`].
+    /// The route's path prefix as different origin servers might decode and resolve it. There is one entry per interpretation, in the order
+    /// of [`reading::all`].
     readings: Vec<Vec<u8>>,
     /// The host and base path of each origin, in the order of the origins.
     places: Vec<Place>,
@@ -122,15 +123,15 @@ pub struct Route {
     key_start: String,
     /// The former origin and path that a mirror still uses in its cache keys after a configuration change.
     inherited_keys: Option<MirrorKeys>,
-    /// The servers for which a warning that clients bypass the node has already been logged.
+    /// The servers that clients were sent to directly, bypassing the node. Recorded so that each causes only one warning.
     bypassed: parking_lot::Mutex<Vec<String>>,
-    /// Whether the origin of a mirror is another node.
+    /// What the route has learned about whether its origin is another Straightway mirror.
     finding: parking_lot::Mutex<OriginFinding>,
-    /// The access key for the route's buckets, if that comes from the environment.
+    /// Caches the access key for the route's S3 buckets, if the key comes from the environment.
     pub(crate) bucket_key: KeyCache,
 }
 
-/// The host and path that replace the client's in requests to an origin.
+/// An origin's host and base path. They replace the client's `Host` and the route's path prefix in requests to that origin.
 #[derive(Debug)]
 struct Place {
     host: HeaderValue,
@@ -189,7 +190,8 @@ impl Routes {
         Self { all, number, longest_path, by_path, names }
     }
 
-    /// Whether each route already uses the cache key prefixes at its index in `keys`.
+    /// Whether applying `keys` would leave every route's cache keys unchanged. `keys[i]` holds the saved cache key prefixes for route `i`,
+    /// if any.
     pub(crate) fn have_keys(&self, keys: &[Option<MirrorKeys>]) -> bool {
         self.all
             .iter()
@@ -212,7 +214,7 @@ impl Routes {
         self.all.iter().any(|route| route.settings.mirror.is_some())
     }
 
-    /// The largest `max_object` that any route has, or 0.
+    /// Returns the highest object size limit (`max_object`) among the routes, or 0 if no route sets one.
     pub(crate) fn largest_max_object(&self) -> u64 {
         self.all.iter().filter_map(|route| route.settings.max_object).max().unwrap_or(0)
     }
@@ -298,7 +300,7 @@ impl Route {
         }
     }
 
-    /// The ID of the route's name.
+    /// Returns the route's numeric ID. A route with the same name has the same ID after a configuration reload.
     pub fn id(&self) -> RouteId {
         self.id
     }
@@ -337,7 +339,8 @@ impl Route {
         query::push_filtered(&mut key, query, &self.settings.query, &self.settings.unkeyed_query);
         let path_and_query = match requested {
             Some(requested) if requested.as_str() == &key[start..] => requested.clone(),
-            // A path of nearly 64 KiB may become too long for the type. No origin takes it, and no object has such a key.
+            // Rewriting a path of nearly 64 KiB can make it too long for `PathAndQuery`, so fall back to the base path. No origin would
+            // accept the long path, and no object has such a key.
             _ => key[start..]
                 .parse()
                 .or_else(|_| base.parse())
@@ -413,14 +416,15 @@ impl Route {
         path.get(route_path.strip_suffix('/').unwrap_or(route_path).len()..).unwrap_or_default()
     }
 
-    /// Whether `path` extends the route's prefix without a slash, such as `/filesa` for `/files`, while the origin maps that prefix to a
-    /// folder. Such a path could bypass the access rules for `/files/a`, or reach a sibling of the folder.
+    /// Whether `path` continues the route's prefix without a slash, such as `/filesa` for `/files`. Only applies to routes that map their
+    /// prefix to a folder at the origin. There, such a path could bypass the access rules for `/files/a`, or reach a sibling of the folder.
     fn lacks_slash_after_prefix(&self, path: &str) -> bool {
         let rest = self.strip_prefix(path);
         if rest.is_empty() || rest.starts_with('/') || self.settings.path.is_empty() {
             return false;
         }
-        // npm writes `/@scope%2fname`. A server that does not take this for a slash could resolve a dot segment out of the folder.
+        // Accept `%2f` as the slash, because npm writes `/@scope%2fname`. The rest must have no dot segments, which could escape the folder
+        // on a server that does not decode `%2f`.
         let has_slash = rest.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("%2f"))
             && reading::is_literal(rest, 0);
         !has_slash && self.rewrites_path_prefix()
@@ -453,7 +457,8 @@ fn name_of(settings: &RouteSettings) -> String {
 
 impl Place {
     fn new(origin: &OriginAddress, route_path: &str) -> Self {
-        // Both end with a slash or neither does: `/pool../x` must not become `/base/../x`, nor `/pool/x` become `/basex`.
+        // Give the base path a trailing slash exactly if the route's path has one. Otherwise `/pool../x` could become `/base/../x`, or
+        // `/pool/x` could become `/basex`.
         let fitting = |path: &str| {
             let bare = path.trim_end_matches('/');
             if route_path.ends_with('/') { format!("{bare}/") } else { bare.to_owned() }
@@ -463,7 +468,7 @@ impl Place {
             OriginAddress::Server { authority, path, .. } => Self {
                 host: HeaderValue::from_str(authority.as_str()).unwrap_or_else(|_| no_host()),
                 base: path.as_deref().map_or_else(|| route_path.to_owned(), fitting),
-                // With `/` on both sides, nothing is renamed and nothing lies outside.
+                // If both the route's path and the origin's path are `/`, no prefix is rewritten and there is no folder to escape.
                 is_confined: path
                     .as_deref()
                     .is_some_and(|path| !is_top(path) || !is_top(route_path)),
@@ -497,7 +502,7 @@ fn no_host() -> HeaderValue {
 
 /// Appends a path, with its prefix `from` replaced by `to`.
 fn push_with_new_prefix(out: &mut String, path: &str, from: &str, to: &str) {
-    // The target of `OPTIONS *` is no path.
+    // Copy a target that is not a path, such as the `*` in `OPTIONS *`, unchanged.
     let Some(rest) = path.strip_prefix(from).filter(|_| path.starts_with('/')) else {
         out.push_str(path);
         return;

@@ -75,7 +75,7 @@ impl NamePattern {
 }
 
 impl NameRules {
-    /// Returns an error message if a `deny` rule matches the repository that `place` belongs to.
+    /// Returns an error message if the upstream host and path in `place` belong to a repository that matches a `deny` rule.
     pub(super) fn denial(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
         let bare = without_slash(place);
         let subjects =
@@ -95,7 +95,8 @@ impl NameRules {
         if let Some(why) = self.denial(preset, place) {
             return Some(why);
         }
-        // A server may drop these characters, or all from them on.
+        // Distrust a name with any of these characters. A server may drop them or cut the name off there, and so serve a different
+        // repository.
         let is_odd = |character: char| {
             character.is_control() || character.is_whitespace() || "?#%".contains(character)
         };

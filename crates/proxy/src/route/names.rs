@@ -11,7 +11,7 @@ const OTHER: &str = "other";
 pub struct RouteId(pub u16);
 
 impl RouteId {
-    /// The shared ID of all routes that were not assigned their own.
+    /// The ID shared by routes that have no origin, or whose name did not fit in the name table.
     pub const OTHER: Self = Self(u16::MAX);
 }
 

@@ -10,14 +10,16 @@ use super::settings::{HostHeader, OriginAddress};
 use super::{Route, Routes, bare_host};
 use crate::key::{KeyForm, ResponseKey};
 
-/// Maximum number of non-origin servers in the server-to-mirror lookup table. Keys for any further servers are reported as having no route.
+/// Maximum number of servers for which `KeyOwners` remembers which mirror fetches from them. Origins do not count. Cache keys of any
+/// further server are reported as having no route.
 const MAX_SERVERS: usize = 4096;
 
 /// Finds the route that a cache key belongs to.
 #[derive(Debug)]
 pub struct KeyOwners<'a> {
     routes: &'a Routes,
-    /// Each route's index and host pattern, sorted by key prefix length so that the most specific route is tried first.
+    /// The `(index, host pattern)` of each route. Routes with longer cache key prefixes come first, so that the most specific route is
+    /// tried first.
     candidates: Vec<(usize, String)>,
     /// Maps each non-origin server to the index of the mirror route that fetches from it, if any.
     mirrors: HashMap<String, Option<usize>>,
@@ -69,7 +71,7 @@ impl<'a> KeyOwners<'a> {
                 return Some(KeyOwner { place: *place, route, base, is_elsewhere: false });
             }
         }
-        // A mirror's keys for other servers always go on behind their URL.
+        // No origin matched, so the key may be a mirror's key for another server. Such keys always have a suffix after the URL.
         let server = server_of(url).filter(|_| key.head != url)?;
         let place = if key.form == KeyForm::Blob {
             all.iter().position(|route| route.stores_blobs_at(url, server))?
@@ -102,7 +104,7 @@ impl<'a> KeyOwners<'a> {
 }
 
 impl Routes {
-    /// Finds another route that would serve the response that `route` has cached for the origin URL `url`.
+    /// Finds a route other than `route` that shares the cached response for the origin URL `url`, and would serve it to clients.
     pub(crate) fn other_route_serving(&self, route: &Route, url: &str) -> Option<&Route> {
         let serves = |other: &&Route| {
             let Some((host, rest)) = other.split_key(url) else { return false };
@@ -141,11 +143,12 @@ impl Route {
             rest = path;
         }
         let below = rest.strip_prefix(self.places.first()?.base.as_str())?;
-        // Otherwise the key has another host or port, which only begins like this one.
+        // The path must start right after the host. Otherwise the key has a longer host or port that merely begins with this route's.
         rest.starts_with('/').then_some((host, below))
     }
 
-    /// Converts a cache key prefix to the path that clients request. Returns a full URL if clients must use a host other than `node`.
+    /// Converts a cache key prefix to the path that clients request. `node` is the host through which the user reaches this node. Returns a
+    /// full URL if the route needs a different host.
     pub(crate) fn client_path(&self, prefix: &str, node: &str) -> Option<String> {
         let (host, rest) = match self.split_key(prefix) {
             Some((host, rest)) => (host, rest.to_owned()),
@@ -166,7 +169,8 @@ impl Route {
         Some(preset.path_on(server.split_once("://")?.1, rest))
     }
 
-    /// Whether this route is a mirror that caches blobs from the non-origin `server` under the key prefix `root`.
+    /// Whether this route is a mirror that caches blobs (files stored by digest) from `server` under the key prefix `root`. `server` is the
+    /// `scheme://host` part of `root`, and is not the route's origin.
     fn stores_blobs_at(&self, root: &str, server: &str) -> bool {
         let (Some(mirror), Ok(url)) = (&self.settings.mirror, root.parse::<Uri>()) else {
             return false;

@@ -15,7 +15,7 @@ impl FromStr for Protocol {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // Files of Windows may begin with a byte order mark.
+        // Trim a byte order mark too, because a value read from a Windows file may begin with one.
         let name = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
         match &*name.to_ascii_lowercase() {
             "nx" => Ok(Self::Nx),

@@ -19,7 +19,7 @@ impl Route {
         else {
             return false;
         };
-        // No server must resolve the path to that of a change.
+        // Reject `..`, because a server could resolve such a path to an endpoint that writes.
         let is_plain = || !percent_decode_str(path).decode_utf8_lossy().contains("..");
         method == Method::POST && mirror.preset.is_query(path) && is_plain()
     }

@@ -3,7 +3,8 @@ use percent_encoding::percent_decode_str;
 
 use super::settings::QueryRule;
 
-/// Appends `?` and the query parameters that `rule` allows or `unkeyed` lists to `out`. Their order and encoding are preserved.
+/// Appends `?` and the filtered `query` to `out`, preserving order and encoding. A parameter is kept if `rule` allows it or `unkeyed` names
+/// it. `unkeyed` lists parameters that go to the origin but are not part of the cache key.
 pub(super) fn push_filtered(
     out: &mut String,
     query: Option<&str>,
@@ -45,7 +46,7 @@ fn join<'a>(out: &mut String, parameters: impl Iterator<Item = &'a str>) {
 }
 
 fn is_unkeyed(parameter: &str, unkeyed: &[String]) -> bool {
-    // Some servers also split at `;`, and would find a further parameter that chooses the response.
+    // A parameter like `a=1;b=2` is never unkeyed. Some servers also split at `;`, so the hidden `b` could change the response.
     if parameter.split_once(';').is_some_and(|(_, rest)| rest.contains('=')) {
         return false;
     }

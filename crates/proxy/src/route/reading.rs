@@ -1,4 +1,4 @@
-//! How origins may read a path before they use it.
+//! Models the ways in which origin servers may decode and resolve a request path.
 //!
 //! Servers differ: some decode a path before they divide it at its slashes, some afterwards; some merge slashes, take a backslash for
 //! a slash, or drop parameters (`/a;x=1/b`). All resolve dot segments (RFC 3986 §5.2.4). A path is safe to forward only if it
@@ -65,7 +65,7 @@ fn interpret_path(path: &[u8], manner: u8) -> PathReading {
 /// because it runs for every request.
 pub fn is_literal(path: &str, len: usize) -> bool {
     let bytes = path.as_bytes();
-    // Dots since the last separator, unless something else stands there.
+    // `dots` counts the dots since the last separator. It is `None` if the segment contains any other character.
     let mut dots = None;
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {

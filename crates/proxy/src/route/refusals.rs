@@ -29,7 +29,7 @@ impl Route {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
         let origin = origin_of(&self.settings, mirror)?;
-        // Only this parameter chooses a repository.
+        // Keep only the `ns` parameter, because no other parameter affects which repository is meant.
         let query = target.query().and_then(spelling::normalize_query);
         let query = query
             .as_deref()
@@ -59,7 +59,7 @@ impl Route {
         let Some(preset) = self.preset() else { return Vec::new() };
         let mut all = Vec::new();
         for path in possible_paths(preset, path.strip_prefix(&self.settings.path).unwrap_or(path)) {
-            // The hub redirects to this folder for small files.
+            // Strip `api/resolve-cache/` to find the repository. The hub redirects requests for small files to that folder.
             let path = path.strip_prefix("api/resolve-cache/").unwrap_or(&path).to_owned();
             let place = Place { host: None, path, query: None };
             all.extend(preset.subject(&place).map(|subject| subject.repository));

@@ -16,7 +16,7 @@ use super::pattern::PathPattern;
 use super::protocol::Protocol;
 use super::transport::{NoProxy, OutgoingProxy, RouteTls};
 
-/// The settings of a route: which requests it takes, and whether an origin or the node's own objects answer them.
+/// The settings of a route: which requests it matches, and whether they are answered by an origin or from objects uploaded to the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
@@ -58,7 +58,7 @@ pub struct RouteSettings {
     /// The mirror settings, if this route mirrors a service.
     #[doc(hidden)]
     pub mirror: Option<MirrorSettings>,
-    /// Whether the node follows redirects, and stores the result under the first URL.
+    /// Whether the node follows the origin's redirects itself, and caches the final response under the requested URL.
     #[doc(hidden)]
     pub follow_redirects: bool,
     /// Hosts besides the origins that the node may contact for redirects, links and token requests.
@@ -82,7 +82,7 @@ pub struct RouteSettings {
     /// The route's TLS settings. `None` uses the node-wide settings.
     #[doc(hidden)]
     pub tls: Option<Arc<RouteTls>>,
-    /// The proxy through which servers are reached.
+    /// The HTTP proxy for the route's outgoing connections.
     #[doc(hidden)]
     pub proxy: Option<Arc<OutgoingProxy>>,
     /// The servers to connect to directly, bypassing the outgoing proxy. `None` uses the node-wide setting.
@@ -98,12 +98,12 @@ pub struct RouteSettings {
     /// setting.
     #[doc(hidden)]
     pub allow_clients: Option<Vec<IpNet>>,
-    /// Set if the origins are buckets, for which the node signs its requests.
+    /// The settings for signing requests, if the route's origins are S3 buckets.
     #[doc(hidden)]
     pub bucket: Option<BucketSettings>,
 }
 
-/// How the requests to the buckets of a route are signed.
+/// Settings for signing a route's requests to its S3 buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BucketSettings {
@@ -173,16 +173,18 @@ impl NextOrigin {
 /// The settings that make a route a mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MirrorSettings {
-    /// The kind of the service.
+    /// The type of service that is mirrored, such as `pypi` or `docker`.
     pub preset: &'static dyn Preset,
     /// The path of the first origin, as the operator wrote it.
     pub(super) origin_path: String,
-    /// True if no origin was configured, so the mirror uses the preset's public service, or a placeholder address if the preset has none.
+    /// True if no origin was configured. The mirror then uses the built-in public address of its service, such as `pypi.org`, or a
+    /// placeholder address if there is none.
     pub(super) is_public: bool,
     /// The size in bytes above which a model hub's files are offered through Xet, Hugging Face's chunked download protocol. With `None`,
     /// only files that require Xet are offered that way.
     pub xet_from: Option<u64>,
-    /// The `allow` and `deny` rules. With `None`, the mirror serves all repositories and passes on all other paths.
+    /// The `allow` and `deny` rules for repository names. With `None`, the mirror serves every repository, and forwards requests for any
+    /// other path to the origin.
     pub rules: Option<NameRules>,
 }
 
@@ -311,7 +313,8 @@ impl RouteSettings {
         path.starts_with(b"/") && path.get(prefix.max(1)..).is_some_and(|rest| pattern.fits(rest))
     }
 
-    /// Whether a setting other than `response_headers` makes the node change the cache directives of responses. Always false for a mirror.
+    /// Whether `follow_redirects`, `immutable` or `unkeyed_query` is set, each of which makes the node rewrite the cache directives of
+    /// responses. Ignores `response_headers`, and is always false for a mirror.
     pub(crate) fn changes_caching(&self) -> bool {
         (self.follow_redirects || self.immutable || !self.unkeyed_query.is_empty())
             && self.mirror.is_none()
@@ -355,7 +358,7 @@ impl RouteSettings {
     /// Whether the two routes would share cached responses even though they send different headers or credentials to the origin. This can
     /// happen because a cache key includes the origin URL, but no header except `Host`.
     pub fn mixes_with(&self, other: &Self) -> bool {
-        // The keys of mirrors tell their credentials apart.
+        // Two mirrors may safely use different credentials, because their cache keys then differ.
         let are_mirrors = self.mirror.is_some() && other.mirror.is_some();
         let identity = |route: &Self| route.tls.as_ref().and_then(|tls| tls.identity.clone());
         let asks_alike = self.request_headers == other.request_headers
@@ -383,7 +386,8 @@ impl RouteSettings {
             }
             _ => false,
         };
-        // Of requests for the same host and path, the first route takes all.
+        // If both routes map hosts and paths to the origin in the same way, each URL is reached only through the first matching route. They
+        // then share no responses.
         let keeps_path = |route: &Self, path: &str| path == route.path.trim_end_matches('/');
         let is_apart = (self.host == other.host
             || self.forwards_client_host() && other.forwards_client_host())

@@ -13,7 +13,7 @@ pub fn path(typed: &str) -> Cow<'_, str> {
         .split('/')
         .map(|segment| normalize_encoding(segment, is_plain_in_path, b";\\"))
         .collect();
-    // The last one may be the beginning of a name, in a prefix.
+    // Keep a final `.` segment. If the path is a prefix, that dot may be the start of a name such as `.config`.
     let last = segments.pop();
     segments.retain(|segment| segment != ".");
     segments.extend(last);
@@ -27,7 +27,7 @@ pub(super) fn normalize_query(typed: &str) -> Option<String> {
     let parameters = typed.split('&').filter(|parameter| !parameter.is_empty());
     let mut parameters: Vec<_> =
         parameters.map(|parameter| normalize_encoding(parameter, is_plain, b"=+;")).collect();
-    // Stable, because the values of one name are a list.
+    // The sort must be stable, because repeated parameters form a list whose order matters.
     parameters.sort_by(|a, b| a.split('=').next().cmp(&b.split('=').next()));
     (!parameters.is_empty()).then(|| parameters.join("&"))
 }

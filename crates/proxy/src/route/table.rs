@@ -37,19 +37,19 @@ impl Route {
         Some(table)
     }
 
-    /// Returns a `[[route]]` TOML table for a non-mirror route with the same origins, limited to a pattern such as `/folder/name*` derived
-    /// from `path`. Returns `None` if no pattern can express `path` safely.
+    /// Generates a `[[route]]` TOML table that matches `path` with a narrow pattern, such as `/folder/name*`. The new route has this
+    /// route's origins, but is not a mirror. Returns `None` if no pattern can express `path` safely.
     pub fn narrow_table(&self, path: &str) -> Option<String> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~@+=,:".contains(&byte);
         let (folder, name) = path.split_at(path.rfind('/')? + 1);
-        // A pattern holds no escapes, so the star takes the place of the first one.
+        // Patterns cannot contain percent escapes, so cut the name at the first special character. The trailing `*` matches the rest.
         let name =
             &name[..name.bytes().take(MAX_NAME_BYTES).take_while(|byte| is_plain(*byte)).count()];
         let decoded = percent_decode_str(path).decode_utf8().ok()?;
         let is_ambiguous = decoded.matches('/').count() != path.matches('/').count()
             || decoded.contains(char::is_control)
             || reading::all(path).any(|read| read.path != decoded.as_bytes());
-        // The files of a folder may be the mirror's.
+        // An empty name gives the pattern `/folder/*`, which could also capture files that the mirror should serve.
         let takes_too_much = name.is_empty() && self.settings.mirror.is_some();
         if !folder.bytes().all(|byte| is_plain(byte) || byte == b'%')
             || is_ambiguous
@@ -82,7 +82,7 @@ impl Route {
 }
 
 fn origin_line(urls: impl Iterator<Item = String>) -> Option<String> {
-    // A string of JSON is one of TOML too.
+    // Quote the URLs as JSON strings, which are valid TOML strings too.
     let quoted: Vec<_> = urls.map(|url| serde_json::Value::from(url).to_string()).collect();
     match &quoted[..] {
         [] => None,

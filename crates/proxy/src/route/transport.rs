@@ -28,7 +28,7 @@ pub struct RouteTls {
     pub(crate) name: Option<ServerName<'static>>,
     /// A digest of the client certificate, if there is one.
     pub(crate) identity: Option<String>,
-    /// A digest of all settings.
+    /// A digest of all these TLS settings, used to compare them for equality.
     pub(crate) fingerprint: String,
 }
 
@@ -77,7 +77,7 @@ pub struct OutgoingProxy {
     pub(crate) port: u16,
     /// The value of `Proxy-Authorization`.
     pub(crate) authorization: Option<HeaderValue>,
-    /// A digest of the whole URL.
+    /// A SHA-256 digest of the proxy's URL, including any credentials.
     pub(crate) fingerprint: String,
 }
 

@@ -38,7 +38,8 @@ impl Routes {
         })
     }
 
-    /// The key prefixes of the responses whose paths or URLs begin with `typed`.
+    /// Converts `typed`, a user-supplied path or URL prefix, to the cache key prefixes of the matching responses. `node` is the host
+    /// through which the user reaches the node.
     pub fn resolve_prefix(&self, typed: &str, node: &str) -> Vec<String> {
         let (host, target) = split_host_and_target(typed, node);
         let covers_routes = covers_routes(typed);
@@ -53,7 +54,7 @@ impl Routes {
                 && let Ok(uri) = start.parse::<Uri>()
             {
                 let mut prefix = route.spelled_key(host, &uri);
-                // Without the query that the route ignores, `/a?v=1` would cover `/abc`.
+                // If the route dropped the query, keep the `?`. Otherwise the prefix `/a?v=1` would become `/a`, and would match `/abc`.
                 if uri.query().is_some() && !prefix.contains('?') {
                     prefix.push('?');
                 }
@@ -67,8 +68,8 @@ impl Routes {
         prefixes
     }
 
-    /// Returns the user-supplied prefix `typed` relative to each route's path, in route order. An entry is `None` if the route is not a
-    /// mirror or does not overlap the prefix.
+    /// Strips each mirror's path from the user-supplied prefix `typed`. Returns one entry per route, which is `None` if the route is not a
+    /// mirror or does not overlap the prefix. `node` is the host through which the user reaches the node.
     pub(crate) fn relative_to_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
         let (host, target) = split_host_and_target(typed, node);
         let below = |route: &Route| {
@@ -82,11 +83,11 @@ impl Routes {
     }
 
     fn resolve_key(&self, key: &str, node: &str) -> Option<ResolvedKey> {
-        // A mirror's blob belongs to no single URL.
+        // Skip the keys of files that a mirror stores by digest, because such a file has no single URL.
         let url = Some(ResponseKey::parse(key)).filter(|key| key.form != KeyForm::Blob)?.url;
         self.all.iter().find_map(|route| {
             let (host, target) = route.request_for(url, node)?;
-            // An earlier route may take that request.
+            // Check that the request really maps back to this key, because an earlier route may match it first.
             self.resolve_request(&host, target, |_| true)
                 .filter(|found| found.key == url || found.spelled_key == url)
         })
@@ -110,15 +111,16 @@ impl Routes {
 }
 
 impl Route {
-    /// Whether a user-supplied URL with this `host` should be treated as a client URL for this route. This keeps a catch-all route from
-    /// mistaking another origin's cache key for a client URL.
+    /// Whether `host`, taken from a user-supplied URL, can be a host through which clients reach this route. `node` is the node's own host.
+    /// Cache keys look like URLs too, so without this check a catch-all route would match the keys of other origins.
     fn is_client_host(&self, host: &str, node: &str) -> bool {
         host.eq_ignore_ascii_case(node)
             || self.settings.host.is_some()
             || matches!(self.settings.host_header, HostHeader::Client)
     }
 
-    /// Reconstructs the `(host, path and query)` of a request that this route would cache under `key`.
+    /// Reconstructs the `(host, path and query)` of a request that this route would cache under `key`. The host defaults to `node`, the
+    /// node's own host.
     fn request_for(&self, key: &str, node: &str) -> Option<(String, String)> {
         let host = match &self.settings.host {
             Some(pattern) if !self.settings.is_for(bare_host(node)) => {
@@ -138,8 +140,8 @@ impl Route {
     }
 }
 
-/// Whether the user-supplied prefix `typed` may select whole routes, which requires a leading `/` or a scheme. A bare `p` refers to objects
-/// stored directly on the node, and must not select `/pypi/`.
+/// Whether the user-supplied prefix `typed` may select whole routes, which requires a leading `/` or a scheme. For example, `/p` selects
+/// the route `/pypi/`, but `p` only refers to objects stored directly on the node.
 fn covers_routes(typed: &str) -> bool {
     typed.starts_with('/') || without_scheme(typed).is_some()
 }

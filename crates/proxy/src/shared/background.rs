@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// Maximum number of concurrent background tasks. Connection and stream limits do not apply to these tasks, so cancelled requests could
-/// otherwise pile them up.
+/// Maximum number of concurrent background tasks. These tasks outlive their requests and escape the connection and stream limits, so
+/// clients could otherwise pile them up by cancelling requests.
 const MAX_TASKS: usize = 1024;
 
 /// Starts tasks that no client waits for.

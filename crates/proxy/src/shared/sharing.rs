@@ -121,7 +121,8 @@ impl Grant {
     /// Permits serving a kept (eviction-protected) response of any age after an origin failure. Returns `None` if the caching rules forbid
     /// sharing it.
     pub(crate) fn for_kept(stale: &CachedResponse, request: &ProxyRequest) -> Option<Self> {
-        // A bucket sees only the node's own key, so all clients count as the one that has fetched it.
+        // On an S3 bucket route, treat every client as if it had fetched the response itself. The bucket sees only the node's access key,
+        // so it answers all clients alike.
         let is_of_bucket = request.route.settings.bucket.is_some();
         let occasion = if is_of_bucket {
             Occasion::Waited(request.head_for(&stale.head))
@@ -145,8 +146,9 @@ impl Grant {
     }
 
     /// Adapts the stored headers in `fields` to this client. Private headers, such as cookies, go only to the client that caused the fetch.
+    /// `is_new` is true if the request was a cache miss.
     pub(crate) fn personalize(&self, fields: &mut HeaderMap, request: &ProxyRequest, is_new: bool) {
-        // Earlier versions stored the cookies of `public` responses.
+        // Strip stored cookies, because entries that older releases cached may contain the cookies of `public` responses.
         if !request.policy().keep_set_cookie && fields.keys().any(|name| name == SET_COOKIE) {
             fields.remove(SET_COOKIE);
         }
@@ -162,7 +164,8 @@ impl Grant {
                 fields.append(name, value.clone());
             }
         }
-        // `Age` would say that the origin did not make the response for this request (RFC 9111 §5.1).
+        // Omit `Age` from a new response. The header would imply that the origin did not generate the response for this request (RFC 9111
+        // §5.1).
         if is_new && !client_fields.contains_key(AGE) {
             fields.remove(AGE);
         }

@@ -57,7 +57,7 @@ impl KeyCache {
             is_due
         });
         if begins {
-            // In a task, because the request that began it may be dropped while others wait.
+            // Load the key in a separate task, because this request may be cancelled while other requests wait for the key.
             let state = self.0.clone();
             let loading = timeout(LOAD_TIMEOUT, load());
             boxed::spawn(async move {
@@ -66,7 +66,8 @@ impl KeyCache {
                 state.send_modify(|state| state.finish_load(loaded));
             });
         }
-        // A key that states no end may have been replaced long ago, and its successor only takes the reading of a file.
+        // If the current key has no expiry time, wait for the reload. The key may have been rotated long ago, and reloading it only reads a
+        // file.
         let is_settled = |state: &KeyState| {
             !state.is_loading || state.usable_key().is_some_and(|key| key.expires_in.is_some())
         };
@@ -106,7 +107,8 @@ impl KeyState {
                 wait = time_to_renewal(&key);
                 let is_same =
                     self.key.as_ref().is_some_and(|old| old.access_key_id == key.access_key_id);
-                // A key that stays refused is not reported again at each attempt.
+                // Keep the last warning if the reload returned the same key that the bucket rejected, so that each attempt does not log it
+                // again.
                 if !is_same || self.loaded.is_some() {
                     self.warned.clear();
                 }

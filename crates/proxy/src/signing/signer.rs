@@ -28,7 +28,7 @@ impl RequestSignature {
         static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(Hashes));
         let (mut signed, ()) = Request::new(()).into_parts();
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
-        // The library wants a whole URL, but takes the host from the field.
+        // The signing library requires an absolute URL, but signs the `Host` header. A dummy authority is therefore enough.
         signed.uri =
             Uri::builder().scheme("https").authority("s3").path_and_query(target).build()?;
         signed.method = head.method.clone();

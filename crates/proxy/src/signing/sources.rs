@@ -24,7 +24,7 @@ pub(crate) async fn load_key_from_environment(
     sts: impl HttpSend,
 ) -> Result<Credential, String> {
     let key = first_key(region, sts).await?;
-    // A route may send the session token in its `request_headers`.
+    // Do not require a session token here, because a route may send one in its `request_headers`.
     let flaw = key_flaw(&key.access_key_id, &key.secret_access_key, true);
     flaw.map_or(Ok(key), |flaw| Err(format!("it {flaw}")))
 }
@@ -37,7 +37,7 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
         .with_regional_sts_endpoint()
         .with_region(set_or("AWS_REGION", region))
         .with_role_session_name(set_or("AWS_ROLE_SESSION_NAME", "straightway".to_owned()));
-    // A source that fails ends the search, because the next one may have the key of another account.
+    // Stop at the first credential source that fails. The next source could supply the key of a different account.
     let both_or_neither = |first: &str, other: &str| {
         let is_whole = context.env_var(first).is_some() == context.env_var(other).is_some();
         if is_whole {
@@ -69,14 +69,14 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
 fn read_aws_variables() -> StaticEnv {
     let all = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    // A file of variables that Windows has saved leaves a carriage return in each value.
+    // Trim line endings, because an environment file saved on Windows leaves a carriage return in each value.
     let all = all.map(|(name, value)| (name, value.trim_end_matches(['\r', '\n']).to_owned()));
     let envs = all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
     StaticEnv { home_dir: std::env::home_dir(), envs }
 }
 
-/// Formats the log message for a failed credential source. Only causes from [`Files`] and the HTTP client are included, because a parser's
-/// error could quote a secret.
+/// Formats the log message for a failed credential source. `source_gives` starts the sentence, for example `the profile gives`. Only causes
+/// from [`Files`] and the HTTP client are included, because a parser's error could quote a secret.
 fn format_failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
         std::iter::successors(std::error::Error::source(error), |cause| cause.source());
@@ -95,7 +95,8 @@ impl FileRead for Files {
         let file = tokio::fs::File::open(path).await.map_err(failed)?;
         let mut bytes = Vec::new();
         file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).await.map_err(failed)?;
-        // The library reads only UTF-8 without a mark. It reports other bytes, but would take an error here for a missing file.
+        // Convert the file to UTF-8 without a byte order mark, which is all that the signing library reads. Pass undecodable bytes through
+        // for the library to report, because it would treat an error from here as a missing file.
         let decoded = encoding::text(&bytes).map(|text| text.replace("\r\n", "\n").into_bytes());
         Ok(decoded.unwrap_or(bytes))
     }

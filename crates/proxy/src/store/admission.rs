@@ -15,8 +15,8 @@ const WORKING_SET_WINDOW: Duration = Duration::from_hours(1);
 /// A large body is cached only if it leaves room for `HEADROOM_FACTOR * recently hit bytes`. The margin is needed because hits
 /// underestimate the working set: new objects must stay cached for a while before their first hit.
 const HEADROOM_FACTOR: u64 = 4;
-/// An unsliced body that is too large to cache may temporarily use `capacity / JOINABLE_DIVISOR` bytes, so that more clients can join its
-/// download.
+/// Limits the temporary cache space for an unsliced body that is too large to cache. Its first `capacity / JOINABLE_DIVISOR` bytes are
+/// written anyway, so that later clients can still join the download.
 const JOINABLE_DIVISOR: u64 = 64;
 
 impl ResponseStore {
@@ -30,8 +30,8 @@ impl ResponseStore {
             && !request.is_warming()
     }
 
-    /// Decides whether `len` more bytes of a body may be cached, in addition to the `stored` bytes. Repeated rejections make a later
-    /// admission more likely.
+    /// Decides whether `len` more bytes of a large body may be cached. `stored` is the number of its bytes already in the cache. Rejections
+    /// are recorded, so that a body that is requested repeatedly is more likely to be admitted.
     pub(crate) fn admits(&self, request: &ProxyRequest, len: u64, stored: u64) -> bool {
         if !self.needs_admission(request, len)
             || self.cache.used_bytes() + len <= self.largest_possible()
@@ -39,12 +39,14 @@ impl ResponseStore {
             return true;
         }
         let mut refusals = self.refusal_times.get(request.key()).unwrap_or_default().0;
-        // Responses that were idle during all these requests are less wanted than the body.
+        // Count only hits since this body's oldest recorded rejection. Responses without a hit in that time are less popular than this
+        // body.
         let lately =
             refusals[0].map_or(WORKING_SET_WINDOW, |at| at.elapsed().min(WORKING_SET_WINDOW));
-        // The reader has just opened the body's own slices.
+        // Subtract the body's own slices, which count as hits only because the reader has just opened them.
         let hot = self.cache.bytes_hit_within(lately).saturating_sub(stored);
-        // The reclaimer needs as much room beside the keeps as in an empty cache.
+        // Subtract the space of kept (eviction-protected) content. Eviction still needs the same spare room to work in as in an empty
+        // cache.
         let room = match self.cache.kept_bytes_if_unkept(request.key()) {
             None | Some(0) => self.capacity(),
             Some(kept) => self.largest_possible().saturating_sub(kept),
@@ -52,7 +54,7 @@ impl ResponseStore {
         if stored + len + HEADROOM_FACTOR * hot <= room {
             return true;
         }
-        // One download may be thousands of ranges.
+        // Record only rejections of whole-body requests, because a single download may send thousands of range requests.
         if request.wants_whole() {
             refusals[0] = Some(Instant::now());
             refusals.rotate_left(1);

@@ -1,8 +1,8 @@
 //! Merges imported slices into this member's existing copy of the same body.
 //!
-//! Replacing the response would discard its stored slices, which may be required replicas of kept (eviction-protected) content. The import
-//! cannot make up for them: it brings only this member's share, and may stop before other members get theirs. Merging also lets an import
-//! repair a kept body with space for only the missing slices.
+//! Replacing the stored response would discard its slices, which the cluster may need as replicas of eviction-protected content. The import
+//! cannot restore them, because it brings only this member's share of the slices and may stop before other members get their shares. With
+//! merging, repairing a protected body also needs space only for its missing slices.
 use futures_util::StreamExt as _;
 use straightway_cache::CacheError;
 use straightway_caching::Policy;
@@ -24,7 +24,7 @@ impl ResponseStore {
         imported: &SlicedBody,
     ) -> Result<bool, CacheError> {
         let Some((entry, stored)) = self.find_same_body(imported).await? else { return Ok(false) };
-        // A replica may have brought a head for these very slices.
+        // Replication may already have stored a response that refers to the imported slices. In that case there is nothing to move.
         if stored.slices.number != imported.slices.number {
             let mut outcome = Ok(());
             for index in
@@ -37,7 +37,7 @@ impl ResponseStore {
             }
             outcome?;
         }
-        // The cache may have evicted an imported slice that lay beside a stored one.
+        // Check that no slice is missing. The cache may have evicted an imported slice while it also held a stored copy.
         if !imported.slices.is_striped && !self.has_each_slice(&stored) {
             return Err(CacheError::NoSpace { len: imported.len });
         }
@@ -113,7 +113,7 @@ impl ResponseStore {
         if let Some(sum) = sum {
             SummedObject::RightSlice.store_sum(&mut writer, &Policy::default(), &to.head, sum);
         }
-        // It fails if bytes are missing.
+        // `finish` fails if fewer bytes than expected were written, so an incomplete copy is never stored.
         writer.finish(None).await.map(drop)
     }
 }

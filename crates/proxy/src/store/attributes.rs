@@ -10,7 +10,8 @@ use straightway_caching::Stored;
 
 use crate::store::variants::{TYPE_VARIANTS, VariantList};
 
-/// The type byte that starts the attributes of an unsliced response. [`Stored::to_bytes`] follows. Objects unrelated to responses use 1.
+/// The type byte that starts the attributes of an unsliced response. The output of [`Stored::to_bytes`] follows it. Objects that are not
+/// origin responses use the type byte 1.
 const TYPE_RESPONSE: u8 = 0xc1;
 /// The type byte that starts the attributes of an alias, which maps a language to a `Vary` variant. The variant's key suffix follows.
 pub(crate) const TYPE_ALIAS: u8 = 0xc3;
@@ -19,7 +20,7 @@ const TYPE_SLICES: u8 = 0xc4;
 /// The type byte that starts the attributes of a response whose slices are spread across cluster members. The body's ID, the slice length
 /// and the response head follow.
 const TYPE_STRIPES: u8 = 0xc5;
-/// The number of decoded heads that each network thread caches. A power of two.
+/// The number of slots in each network thread's cache of decoded response headers. A power of two.
 const HEAD_CACHE_SLOTS: usize = 1024;
 
 /// The layout of a large body's slices, of which some may be missing.

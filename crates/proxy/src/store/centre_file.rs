@@ -52,7 +52,7 @@ impl CentreFile {
     }
 
     fn write(&self) {
-        // A stalled disk must not collect threads.
+        // Wait for the lock with a timeout, so that blocked threads do not pile up behind a stalled disk.
         let Some(locked) = self.path.try_lock_for(DISK_TIMEOUT) else { return };
         let Some(path) = locked.as_deref() else { return };
         let text = serde_json::to_vec(&self.addresses()).unwrap_or_default();

@@ -30,7 +30,7 @@ pub(crate) struct ResponseUpload<'a> {
     store: &'a ResponseStore,
     request: &'a ProxyRequest,
     head: Arc<Stored>,
-    /// The slices of a large body. They are discarded on drop unless the upload was committed.
+    /// Describes the slices if the body is large enough to be sliced. Dropping the upload before it is committed deletes those slices.
     sliced: Option<SlicedBody>,
     /// The writer for the body, or for its current slice. `None` between slices, and while an already stored slice is skipped.
     writer: Option<TimedWriter>,
@@ -142,8 +142,7 @@ impl<'a> ResponseUpload<'a> {
         Ok(())
     }
 
-    /// Commits the response. Call it once the body is known to be right. When this returns, the response survives a
-    /// crash of the process.
+    /// Commits the response. Call this only after the body has been verified. Once it returns, the response survives a process crash.
     pub(crate) async fn finish(mut self) -> Result<(), CacheError> {
         let _turn = self.store.lock_key(self.request.key()).await;
         let Some(body) = &self.sliced else {
@@ -164,7 +163,8 @@ impl<'a> ResponseUpload<'a> {
         if self.has_gaps {
             return Err(CacheError::PreconditionFailed { key: body.head_key.to_string() });
         }
-        // A keep protects a second copy only as far as its limit has room, and the new head would free the first one.
+        // Do not replace an existing response if some new slices were evicted, because the commit would free the old copy. Even for a kept
+        // body, a second copy is protected from eviction only while the reserved space has room.
         if !body.slices.is_striped
             && self.store.may_hold(&body.head_key)
             && !self.store.has_each_slice(body)

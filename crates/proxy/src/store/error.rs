@@ -15,7 +15,7 @@ pub enum StoreError {
     /// The disk failed while the keys were being listed.
     #[error("the keys of the cache cannot be read; check its disk")]
     KeysUnreadable,
-    /// The object with this key was removed or replaced meanwhile, or cannot be read.
+    /// The object with this key was removed or replaced during the operation, or cannot be read.
     #[error("the stored object {0:?} is gone or cannot be read; try again")]
     Unreadable(String),
     /// The response with this key cannot be spread across members, because it is not sliced or its metadata could not be updated.

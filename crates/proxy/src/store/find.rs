@@ -64,7 +64,8 @@ impl ResponseStore {
     ) -> Result<Option<StoredResponse>, CacheError> {
         let key = request.key();
         let sent = request.origin_headers();
-        // Another client may have got the language that this one prefers.
+        // Also try the client's preferred language alone, because a client with a different `Accept-Language` may have fetched that
+        // language.
         let by_language = with_preferred_language(sent).filter(|_| request.policy().match_language);
         let mut confirmable = None;
         for fields in [Some(sent), by_language.as_ref()].into_iter().flatten() {
@@ -90,8 +91,8 @@ impl ResponseStore {
         Ok(confirmable)
     }
 
-    /// Finds a bucket object that an earlier release stored as one variant per `Accept-Encoding`. Uses the variant that `warm` fetched
-    /// without that header, because the bucket would send the same bytes for this request.
+    /// Finds an S3 object that an older release cached as one variant per `Accept-Encoding` value. Returns the variant that the `warm`
+    /// command fetched without that header. The bucket would send the same bytes for this request, so that variant can answer it.
     async fn find_warmed_variant(
         &self,
         request: &ProxyRequest,

@@ -30,8 +30,8 @@ impl ResponseStore {
         Some((StoredResponse::from_object(object)?, body))
     }
 
-    /// Whether the object under `key` is large enough to hold a whole body of `len` bytes, judging by the cache index alone. Always false
-    /// for an object so small that it might hold only headers.
+    /// Whether the object under `key` is large enough to hold a whole body of `len` bytes, judging by the cache index alone. Returns
+    /// `false` below `MAX_HEAD_BYTES`, because so small an object might hold only response headers.
     pub(crate) fn has_whole_body(&self, key: &str, len: u64) -> bool {
         self.cache.untimed().disk_of(key).longest_body(key) >= Some(len.max(MAX_HEAD_BYTES))
     }
@@ -60,7 +60,8 @@ impl ResponseStore {
         self.cache.untimed().each().any(|disk| disk.was_evicted(key))
     }
 
-    /// Whether the cache has evicted objects, or is more than half full and so may have evicted some before the last restart.
+    /// Whether the cache may ever have evicted objects. The eviction counter resets at a restart, so a cache that is more than half full
+    /// counts too.
     pub(crate) fn has_been_full(&self) -> bool {
         let stats = self.cache.untimed().stats();
         stats.evictions > 0 || stats.bytes > self.capacity() / 2

@@ -36,7 +36,7 @@ pub(crate) struct JournalFile {
 #[derive(Debug, Default)]
 struct WriteQueue {
     lines: Vec<u8>,
-    /// The number of entries so far.
+    /// The total number of entries appended since the journal was opened.
     appended: u64,
     /// The number of entries written or lost. A writer thread runs while `finished < appended`.
     finished: u64,
@@ -65,10 +65,10 @@ impl JournalFile {
         Arc::new(Self { path, queue: watch::Sender::default(), has_warned: false.into() })
     }
 
-    /// Queues an entry.
+    /// Queues `entry` for a background thread to write. The entry is dropped if the queue is full.
     pub(crate) fn append(self: &Arc<Self>, entry: &impl Serialize) {
         let Ok(json) = serde_json::to_string(entry) else { return };
-        // The line break comes first, so that a torn line does not spoil the next one.
+        // Put the newline before the entry, so that a partly written line cannot corrupt the next entry.
         let line = format!("\n{} {json}", now_ms());
         let was_idle = self.queue.send_if_modified(|queue| {
             if queue.lines.len() < MAX_QUEUED_BYTES {

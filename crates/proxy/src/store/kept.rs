@@ -14,15 +14,17 @@ use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 
-/// Marks a key prefix that only other members protect from eviction. This character is prepended to the prefix in the local list of
-/// protected prefixes. No real key starts with it, so the entry protects nothing on this member.
+/// A marker for key prefixes that only other cluster members protect from eviction. Such a prefix appears in this member's list of
+/// protected prefixes with the marker in front. No real key starts with the marker, so the entry protects nothing locally.
 pub const KEPT_ELSEWHERE: char = '\u{2}';
-/// Maximum number of derived keys (`URL#...`) examined per URL.
+/// Maximum number of related cache entries to examine when summarizing what is stored for a URL. These entries, such as variants, have keys
+/// of the form `URL#...`.
 const MAX_FORMS: usize = 256;
-/// If a URL has at least this many derived keys, one prefix purge is faster than purging each key.
+/// If a URL has at least this many related cache keys (`URL#...`), they are purged by prefix, which is then faster than purging each key.
 const MAX_PURGED_FORMS: usize = 16;
 
-/// Maximum length of a `Link` header in a [`StemContent`]. Limited because one reply to a member carries many summaries.
+/// Maximum length of the `Link` header in a [`StemContent`] summary. One reply to another member carries many summaries, so each must stay
+/// small.
 const MAX_LINK_BYTES: usize = 2048;
 
 /// How much of a response is stored.
@@ -32,19 +34,20 @@ pub enum StoredPart {
     /// No successful response is stored, or its body is incomplete.
     #[default]
     Nothing,
-    /// Only a mirror's header entry, which points to a body stored under another key.
+    /// Only a mirror's *name* entry is stored. It holds the URL's response headers, and points to a body under another key.
     Name,
     /// A whole body.
     Body,
 }
 
-/// A summary of the successful responses cached for one URL or blob, across all users and variants.
+/// A summary of the successful responses cached under one *stem*: the cache key of a URL or digest, together with all keys of the form
+/// `stem#...`. It covers all users and variants.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct StemContent {
     /// How much is stored of the most complete response.
     pub part: StoredPart,
-    /// Whether a request for the URL would find one of the responses. `None` from members on the previous release, which do not send this
-    /// field.
+    /// Whether a request for the URL would find one of the responses. `None` if the summary came from a member on an older release, which
+    /// omits this field.
     #[serde(default)]
     opens_path: Option<bool>,
     /// Whether any of the responses has its slices on several members.
@@ -110,7 +113,8 @@ impl ResponseStore {
         self.is_kept(key) || self.has_keeps() && self.is_kept(&format!("{KEPT_ELSEWHERE}{key}"))
     }
 
-    /// Whether `object` is a cached 404, 410, 451 or 5xx response. A kept (eviction-protected) response is served instead of such an error.
+    /// Whether `object` is a cached error response that shows the origin no longer serves the resource (404, 410, 451 or 5xx). If a kept
+    /// (eviction-protected) response exists, it is served instead of such an error.
     pub fn is_withdrawal(object: &Object) -> bool {
         let entry = StoredResponse::from_object(object.clone());
         entry.is_some_and(|entry| matches!(entry.head.status().as_u16(), 404 | 410 | 451 | 500..))
@@ -132,7 +136,7 @@ impl ResponseStore {
         self.has_keeps() && self.cache.untimed().has_lost_disk()
     }
 
-    /// The maximum number of bytes that an import can store outside the space reserved for kept content.
+    /// Returns how many bytes an import can store outside the space reserved for kept (eviction-protected) content.
     pub fn unkept_capacity(&self) -> u64 {
         self.largest_possible().saturating_sub(self.kept_bytes())
     }
@@ -144,13 +148,13 @@ impl ResponseStore {
     /// Summarizes the successful responses cached under the key `stem` and under keys that start with `{stem}#`.
     pub async fn content_of(&self, stem: &str) -> Result<StemContent, StoreError> {
         let store = self.uncounted();
-        // Only its slices lie below a blob.
+        // Skip the listing for a blob (a file stored by digest), because the only keys under it are its slices.
         let forms = match ResponseKey::parse(stem).form {
             KeyForm::Blob => Vec::new(),
             _ => store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?,
         };
         let mut content = StemContent::default();
-        // A slice has a head too, and would count as a whole body.
+        // Skip slices. Each slice is stored with response headers, so it would be mistaken for a whole body.
         let forms =
             forms.iter().map(String::as_str).filter(|key| !ResponseKey::parse(key).is_slice());
         for key in [stem].into_iter().chain(forms) {

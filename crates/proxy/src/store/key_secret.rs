@@ -22,6 +22,6 @@ impl std::fmt::Debug for KeySecret {
 pub(super) struct SharedSecrets {
     /// The shared secrets, the oldest first.
     pub(super) all: ArcSwap<Vec<KeySecret>>,
-    /// The file that records the secrets, if any. Locked during a change.
+    /// The path of the file in which the secrets are saved, if any. The mutex is held while the secrets are changed.
     pub(super) file: Mutex<Option<PathBuf>>,
 }

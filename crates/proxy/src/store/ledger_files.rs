@@ -28,7 +28,8 @@ const MAX_WRITERS: usize = 8;
 /// How long a write waits for a free writer slot. A flush may take seconds on a busy disk.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The folder that saves the state of Xet downloads across restarts. Each file holds a checksum followed by the caller's content.
+/// A folder that preserves the state of Xet downloads (Hugging Face's chunked protocol) across restarts. Each file holds a checksum
+/// followed by the caller's content.
 #[derive(Debug)]
 pub(crate) struct LedgerFiles {
     folder: PathBuf,
@@ -104,7 +105,7 @@ fn write_or_remove(folder: &Path, path: &Path, content: &[u8]) -> WriteOutcome {
 }
 
 fn remove(folder: &Path, path: &Path) -> io::Result<()> {
-    // A read-only file system also refuses to remove a file that does not exist.
+    // Check for a missing file first. On a read-only file system, removal fails with a read-only error even if the file does not exist.
     let missing = fs::metadata(path).err().map(|error| error.kind());
     if matches!(missing, Some(ErrorKind::NotFound | ErrorKind::NotADirectory)) {
         return Ok(());

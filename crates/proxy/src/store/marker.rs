@@ -36,7 +36,7 @@ struct State {
     is_refused: bool,
 }
 
-/// Whether the node may have missed purges, so that its responses must not be served yet (`missed.rs`).
+/// Tracks whether the node may have missed purges. While it may have, cached responses must not be served (see `missed.rs`).
 #[derive(Debug, Default)]
 pub(super) struct PurgeDoubt {
     /// The number of times that purges may have been missed since the store was last cleaned up. Zero means that responses may be served.
@@ -102,7 +102,7 @@ impl PurgeMarker {
                 Err(CacheError::Closed) => return,
                 Err(_) => continue,
             }
-            // A purge that fails from here on waits for a new file.
+            // Clear `exists` before removing the marker file, so that a purge that fails from now on waits for a new file.
             if self.change_unless_failed(seen, |state| state.exists = false) {
                 self.remove().await;
                 if self.change_unless_failed(seen, |state| *state = State::default()) {
@@ -156,6 +156,6 @@ pub(super) fn create_durably(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     File::create(&path)?.sync_all()?;
-    // The folder may be new too.
+    // Sync the folder's parent too, because the folder itself may have just been created.
     path.ancestors().skip(1).take(2).try_for_each(|folder| File::open(folder)?.sync_all())
 }

@@ -26,8 +26,8 @@ pub enum MissedPurges {
 }
 
 impl ResponseStore {
-    /// Purges all responses, because the node may have missed purges. If any content is kept (protected from eviction), instead marks the
-    /// store as unsafe to serve until [`Self::sort_out`] and [`Self::end_doubt`] have run.
+    /// Purges all responses, because the node may have missed purges. If the node has kept (eviction-protected) content, nothing is removed
+    /// yet. The store is instead marked as unsafe to serve until the caller has run [`Self::sort_out`] and [`Self::end_doubt`].
     ///
     /// # Errors
     /// Fails if the change cannot be written to disk. It still applies until the next restart.
@@ -48,7 +48,7 @@ impl ResponseStore {
             if let Some(path) = file.clone() {
                 spawn_blocking(move || create_durably(&path)).await??;
             }
-            // Soft purges and invalidations leave no trace in the keeps.
+            // Mark all responses as stale too. The list of kept content cannot reveal which soft purges or invalidations were missed.
             if why == MissedPurges::OtherCache {
                 Ok(())
             } else {
@@ -57,7 +57,8 @@ impl ResponseStore {
         })
     }
 
-    /// Returns how many times purges may have been missed, to pass to [`Self::end_doubt`]. `None` if stored responses are safe to serve.
+    /// Returns `None` if cached responses are safe to serve. Otherwise the node may have missed purges, and the result counts how often.
+    /// Pass that count to [`Self::end_doubt`] after the cleanup.
     #[inline]
     pub fn doubt(&self) -> Option<u64> {
         Some(self.doubt.count.load(Ordering::SeqCst)).filter(|count| *count > 0)
@@ -82,7 +83,7 @@ impl ResponseStore {
         let file = self.doubt.file.lock().await;
         let ended = self.doubt.count.compare_exchange(seen, 0, Ordering::SeqCst, Ordering::SeqCst);
         if let Some(path) = file.as_ref().filter(|_| ended.is_ok()) {
-            // If it stays, the next start only does the same again.
+            // Ignore errors. If the marker file remains, the next start merely repeats the cleanup.
             drop(tokio::fs::remove_file(path).await);
         }
     }

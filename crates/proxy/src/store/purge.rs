@@ -21,13 +21,13 @@ use super::stored_response::SlicedBody;
 use super::timed::DISK_TIMEOUT;
 use crate::redact::redacted;
 
-/// The prefixes of response keys.
+/// The URL schemes with which the cache key of an origin response can start.
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
 /// Maximum number of failed prefix and tag purges awaiting a retry, because the cache can remember only a limited number. Beyond it, the
 /// store discards all responses that are not protected from eviction.
 const MAX_FAILURES: usize = 512;
-/// How long a failed cluster purge waits for the marker file to be written. Meanwhile the member applies no log entries, and loses its
-/// lease to serve cached responses.
+/// How long a failed cluster purge waits for the marker file that records the failure across a restart. During the wait, the member applies
+/// no Raft log entries, and loses its lease to serve cached responses.
 const MARKER_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl ResponseStore {
@@ -92,7 +92,7 @@ impl ResponseStore {
                 Purge::Key(key) if self.prepare_removal(key).await => Some(key),
                 _ => None,
             };
-            // With too many rules, the cache would keep the cluster waiting although its disk answers.
+            // Limit the wait. With too many purge rules pending, the cache would block the cluster even though its disk works.
             let purged = timeout(DISK_TIMEOUT, self.start_purges(narrow_to_responses(what))).await;
             if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
                 tracing::warn!(what = ?redact_purge(what), %error, "responses of origins cannot be purged now; they are hidden until they can");
@@ -115,8 +115,8 @@ impl ResponseStore {
         })
     }
 
-    /// Purges all responses, because this member has skipped purges, for example by installing a snapshot. If any content is kept
-    /// (protected from eviction), instead marks the store as unsafe to serve ([`Self::missed_purges`]). Errors and timeouts are only
+    /// Purges all responses, because this member has skipped purges, for example by installing a Raft snapshot. If the member has kept
+    /// (eviction-protected) content, the store is marked as unsafe to serve instead ([`Self::missed_purges`]). Errors and timeouts are only
     /// logged.
     pub async fn skip_purges(&self, why: MissedPurges) {
         if !self.has_keeps() {
@@ -135,7 +135,7 @@ impl ResponseStore {
         SCHEMES.iter().any(|scheme| key.starts_with(scheme))
     }
 
-    /// Purges all responses of origins, and nothing else.
+    /// Purges all cached origin responses. Objects uploaded to the node are not affected.
     pub(super) async fn purge_all(&self) -> Result<(), CacheError> {
         self.start_purges(narrow_to_responses(&Purge::All)).await
     }
@@ -144,11 +144,12 @@ impl ResponseStore {
     /// neither the cache nor the marker file for failed purges can be written.
     pub(crate) async fn invalidate(&self, key: &str) {
         if self.remove(key).await {
-            // Without it, the response may return until it is stale.
+            // The tombstone is best effort. Without it, a disk that comes back online may serve the old response until it is stale.
             drop(Box::pin(self.leave_tombstone(key)).await);
         } else if let Some(marker) = &self.marker {
             marker.note_failure(&self.cache);
-            // The marker may lie on the disk that does not answer, and the client has to get the origin's response.
+            // Wait for the marker file with a timeout. The file may be on the stalled disk, and the client must still get the origin's
+            // response.
             let attempted = || async {
                 marker.wait_for_write_attempt().await;
                 Ok(())
@@ -165,7 +166,7 @@ impl ResponseStore {
     /// Removes the response under `key`, and prevents writes in progress from storing it. Returns `false` if the removal is not durable
     /// yet.
     pub(crate) async fn remove(&self, key: &str) -> bool {
-        // A removal is flushed, so only if there is something to remove.
+        // A removal costs a disk flush, so skip it if the key is not cached.
         if !self.cache.may_hold(key) {
             return true;
         }
@@ -201,7 +202,8 @@ impl ResponseStore {
             .await
     }
 
-    /// Removes the unreachable variants of a purged `key` and returns their number. Any left over after a failure are eventually evicted.
+    /// Removes the `Vary` variants that became unreachable when `key` was purged, and returns how many were removed. If the removal fails,
+    /// the variants are eventually evicted.
     pub(crate) async fn remove_variants(&self, key: &str) -> u64 {
         self.cache.discard_prefix(&format!("{key}#")).await.unwrap_or_else(|error| {
             tracing::debug!(key, %error, "the variants of a purged response were not removed");
@@ -209,10 +211,10 @@ impl ResponseStore {
         })
     }
 
-    /// Starts all purges, even if one fails, because each must be attempted to hide its responses.
+    /// Starts every purge, even if one fails. A failed purge still hides its responses, but only if it was attempted.
     async fn start_purges(&self, purges: Vec<Purge>) -> Result<(), CacheError> {
         let results = join_all(purges.into_iter().map(|purge| self.cache.start_purge(purge))).await;
-        // No response has such a key or tag.
+        // Ignore errors about an invalid key or tag. No response can have one, so there is nothing to purge.
         results
             .into_iter()
             .filter(|result| !matches!(result, Err(CacheError::InvalidKey { .. })))
@@ -220,7 +222,7 @@ impl ResponseStore {
     }
 }
 
-/// Whether a purge may cover responses of origins, and not only the node's own objects.
+/// Whether the purge `what` can match any cached origin response. Returns `false` if it can match only objects uploaded to the node.
 pub fn may_cover_responses(what: &Purge) -> bool {
     !narrow_to_responses(what).is_empty()
 }
@@ -234,7 +236,8 @@ fn redact_purge(what: &Purge) -> Purge {
     }
 }
 
-/// Narrows `what` to cache purges that match origin responses. Objects uploaded to the cluster use different cache keys.
+/// Converts `what` to purges that match cached origin responses, whose keys are URLs. Objects uploaded to the cluster have other keys. The
+/// result is empty if no response can match.
 fn narrow_to_responses(what: &Purge) -> Vec<Purge> {
     let is_url = ResponseStore::is_response_key;
     let schemes_with = |prefix: &str| {

@@ -1,4 +1,4 @@
-//! Replaces the small files in the data folder.
+//! Atomically replaces small files in the node's data folder.
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -9,12 +9,12 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     let new = path.with_extension("new");
     let mut options = File::options();
-    // Keys may hold signatures.
+    // Make the file private, because it may contain cache keys with URL signatures.
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let mut file = options.write(true).create(true).truncate(true).open(&new)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     std::fs::rename(&new, &path)?;
-    // The folder may be new too.
+    // Sync the folder's parent too, because the folder itself may have just been created.
     path.ancestors().skip(1).take(2).try_for_each(|folder| File::open(folder)?.sync_all())
 }

@@ -19,7 +19,8 @@ use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::request::mirrored::{DIGEST_HEADER, parse_header};
 
-/// Maximum number of responses replicated per key prefix. Each user may have a separate response.
+/// Maximum number of responses that are replicated for one URL or key prefix. There can be many, because each user may have a separate
+/// cached response.
 const MAX_RESPONSES: usize = 1024;
 /// The timeout for listing replicas from disk.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,14 +31,15 @@ pub struct Replica {
     pub(super) key: String,
     /// A hash that identifies the response's version. Replicas with the same hash have interchangeable content.
     pub version: u64,
-    /// When the origin sent the response, in Unix seconds, and when it was requested, in Unix milliseconds.
+    /// The response's `(sent, requested)` times. `sent` is when the origin sent it, in Unix seconds. `requested` is when the node requested
+    /// it, in Unix milliseconds.
     pub time: (u64, u64),
     /// The length of the body in bytes.
     pub len: u64,
     /// Whether the body's slices can be spread across several members, so that no member has to store all of them.
     pub is_divisible: bool,
     pub(super) slices: Option<ReplicaSlices>,
-    /// The digest that the service has promised for the body.
+    /// The body's expected digest, as stated by the upstream service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
 }
@@ -80,8 +82,8 @@ impl Replica {
         self.slices.as_ref().is_none_or(|slices| slices.held.has(part))
     }
 
-    /// Returns the byte offset of slice `part`, which determines the members that store it. Always 0 for a body that cannot be divided
-    /// among members.
+    /// Returns the byte offset of the slice with the index `part`. The cluster chooses the members that store a slice by this offset.
+    /// Always 0 for a body that cannot be divided among members.
     pub fn place_of(&self, part: u64) -> u64 {
         self.slices
             .as_ref()
@@ -125,7 +127,8 @@ impl ResponseStore {
         let inspect = |key: &str| self.cache.untimed().disk_of(key).try_inspect(key);
         let mut replicas = Vec::new();
         for key in &keys {
-            // A purge of its list leaves a variant behind.
+            // Skip a `Vary` variant that no longer belongs to the URL's current variant list. Purging the list leaves its variants in the
+            // cache.
             if let Some((of_list, number, _)) = split_variant_key(key) {
                 let list = inspect(of_list)?.as_ref().and_then(decode_cached);
                 if !matches!(list, Some(DecodedAttributes::Variants(list)) if list.number == number)
@@ -139,7 +142,8 @@ impl ResponseStore {
         Ok(replicas)
     }
 
-    /// Removes the local copies of `parts`, which other members store. Later reads fetch those parts from the other members.
+    /// Removes this member's copies of the slices with the indices in `parts`. Other members must store those slices, because later reads
+    /// fetch them from there.
     pub async fn drop_parts(&self, replica: &Replica, parts: Vec<u64>) -> Result<(), StoreError> {
         let store = self.uncounted();
         let unreadable = || StoreError::Unreadable(replica.key.clone());
@@ -156,13 +160,14 @@ impl ResponseStore {
         Ok(())
     }
 
-    /// Removes the corrupt `parts`, so that they are replicated or fetched again.
+    /// Removes the corrupt slices with the indices in `parts`, so that they are replicated or fetched again. An unsliced response is
+    /// removed entirely.
     pub async fn drop_wrong_parts(&self, replica: &Replica, parts: Vec<u64>) {
         let store = self.uncounted();
         let _turn = store.lock_key(replica.name().0).await;
         let Ok(Some(entry)) = store.open_replica(replica).await else { return };
         let sliced = entry.sliced_body();
-        // An import or a download may have brought other bytes of the same version since.
+        // Check that this is still the corrupt copy. An import or a download may have stored the same version again since.
         let is_same = match sliced.as_ref().zip(replica.slices.as_ref()) {
             Some((body, slices)) => body.slices.number == slices.number,
             None => entry.head.times().requested.unix_ms() == replica.time.1,
@@ -191,7 +196,7 @@ impl ResponseStore {
         let times = entry.head.times();
         let age = entry.head.freshness().age(times.received);
         let sent = Duration::from_millis(times.received.unix_ms()).saturating_sub(age);
-        // The digest in a name is that of another response's body.
+        // A mirror's name entry only points to a body under another key, so its digest does not describe its own body.
         let has_file = entry.head.status() == StatusCode::OK
             && ResponseKey::parse(&entry.object.meta().key).form != KeyForm::Name;
         Some(Replica {

@@ -34,7 +34,8 @@ pub struct ReplicaObject {
 /// The metadata that a member sends before the bytes of a [`ReplicaObject`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReplicaHeader {
-    /// The log index up to which the sender had applied purges before opening the object.
+    /// The Raft log index up to which the sender had applied purges when it opened the object. The receiver rejects the copy if it knows of
+    /// a later purge.
     applied: u64,
     head: Vec<u8>,
     len: u64,
@@ -101,7 +102,7 @@ impl ResponseStore {
         if version_of(&entry) != Some(wanted.version) {
             return Ok(None);
         }
-        // A new member knows no earlier soft purges.
+        // Apply soft purges to the headers before sending them, because a new member does not know the soft purges from before it joined.
         let marked = self.soft_purges.stale_copy_if_purged(&wanted.key, &entry.head, || None);
         let head = marked.as_ref().unwrap_or(&entry.head).to_bytes();
         let mut header =
@@ -120,8 +121,9 @@ impl ResponseStore {
         Ok(Some((header, store.stream_body(StoredResponse { slices: None, ..entry }).boxed())))
     }
 
-    /// Copies `parts` of a response from `sources`, which must all have the same version, and then stores its head. `local` is this
-    /// member's current replica, which is served until the copy completes.
+    /// Copies the slices with the indices in `parts` from other members, and then stores the response headers. `sources` holds
+    /// `(member ID, replica)` pairs, which must all have the same version. `local` is this member's current replica, which is served until
+    /// the copy completes.
     ///
     /// # Cancel safety
     /// A later call reuses the slices already copied.
@@ -219,7 +221,8 @@ impl ReplicaCopy<'_> {
         let key = self.key_for(&header).await?;
         let head = header.head()?;
         let mut writer = store.cache.writer(&key, Some(header.len), store_options(&head)).await?;
-        // The cache itself applies the purges that begin after the writer.
+        // Reject the copy if the sender may have missed an earlier purge. The cache itself handles purges that start after the writer was
+        // created.
         if header.applied < self.members.last_purge() || store.doubt().is_some() {
             return Err(ReplicaError::Outdated);
         }

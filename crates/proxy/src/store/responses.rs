@@ -37,7 +37,8 @@ use crate::upstream::fields::X_FORWARDED_PROTO;
 const MAX_VARY_SETS: usize = 8;
 /// Maximum number of slices to look up when removing a body. Bounded because an origin can claim any length.
 const MAX_DISCARDED_SLICES: usize = 64 * 1024;
-/// Maximum length of the media type in an object's metadata. Only listings use that copy, because the response head has the header too.
+/// Maximum length of a `Content-Type` that is copied into an object's metadata. Omitting a longer one only affects listings, because
+/// clients get the header from the stored response.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
 
 /// The last three times, oldest first, that each of up to 1,024 large bodies was denied admission to the cache.
@@ -132,8 +133,8 @@ impl ResponseStore {
         store
     }
 
-    /// Reopens a previously found response without disk I/O. Returns `None` if that would need a disk read, or if the response or its
-    /// variant `list` has changed.
+    /// Reopens the response that an earlier lookup identified as `known`, without disk I/O. `list` identifies the response's list of `Vary`
+    /// variants, if any. Returns `None` if either object has changed, or if a disk read would be needed.
     pub(crate) fn find_again(&self, known: &Known, list: Option<&Known>) -> Option<Object> {
         let is_current = list.is_none_or(|list| self.cache.is_current(list));
         if is_current { self.cache.open_known(known) } else { None }
@@ -161,7 +162,7 @@ impl ResponseStore {
         let (Some(alias), Some(variant)) = (alias, own_key.strip_prefix(key)) else {
             return Ok(());
         };
-        // A variant for exactly this language stays.
+        // Do not overwrite a variant that is already stored for exactly this language.
         if alias == own_key || self.reopen(&alias).await?.is_some() {
             return Ok(());
         }
@@ -190,7 +191,7 @@ impl ResponseStore {
         let own_key = if is_alone && !head.headers().contains_key(VARY) {
             key.to_owned()
         } else {
-            // Boxed, because most responses do not vary, and each would carry this state.
+            // Box this future. Most responses do not vary, and its state would enlarge the enclosing future for all of them.
             Box::pin(self.add_variant(request, head, known)).await?
         };
         let warn = |error: &_| self.oversized.warn_if_oversize(key, error);
@@ -220,7 +221,7 @@ impl ResponseStore {
         if request.policy().match_encoding {
             use_response_coding(&mut fields, head);
         }
-        // The scheme becomes part of the keys only once a response is needed for both.
+        // Add the scheme to the variant keys only when the URL needs separate responses for HTTP and HTTPS.
         let is_other_scheme = |other: &Stored| {
             let mut same = other.selecting();
             same.extend(
@@ -300,8 +301,8 @@ impl ResponseStore {
         Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
     }
 
-    /// Copies a sliced response's header object, and its variant list if any, to a second disk. Slices are found only through these
-    /// objects, so losing their disk would otherwise make the slices on all disks unreachable.
+    /// Copies a sliced response's headers (`own_key`) and its variant list (`key`, if different) to a second disk. Slices are found only
+    /// through these objects. Without the copies, losing one disk would make the slices on all disks unreachable.
     pub(super) async fn add_spares(&self, key: &str, own_key: &str) {
         self.cache.add_spare(own_key).await;
         if own_key != key {
@@ -309,8 +310,8 @@ impl ResponseStore {
         }
     }
 
-    /// Restores the second copy of a sliced response's header object after a disk loss, in the background. If `entry` is the spare copy,
-    /// rewrites it as the primary so that listings show it. If the spare is missing, creates one.
+    /// Restores redundancy for a sliced response's headers, which are normally stored on two disks as a primary and a spare. If only the
+    /// spare is left, rewrites it as the primary so that listings show it. If the spare is missing, creates one. Runs in the background.
     pub(super) fn repair_head(&self, entry: &StoredResponse) {
         if entry.slices.is_none() {
             return;
@@ -321,7 +322,7 @@ impl ResponseStore {
             let store = self.clone();
             let object = entry.object.clone();
             boxed::spawn(async move {
-                // Read again, because the head of `entry` may have been widened for its request.
+                // Decode the stored headers again, because the lookup may have adapted `entry.head` to its request's `Accept-Encoding`.
                 match StoredResponse::from_object(object) {
                     Some(entry) if is_spare => store.renew(&entry, &entry.head).await,
                     Some(entry) => store.cache.add_spare(&entry.object.meta().key).await,
@@ -381,7 +382,7 @@ impl ResponseStore {
     /// Checks a pinned slice for corruption just before it is read. Slices of short bodies were already checked when they were pinned.
     pub(crate) async fn is_intact(&self, slice: &Object) -> bool {
         let verified = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify_ahead()).await;
-        // The reader of a stalled disk knows best what to do.
+        // A stalled disk does not mean corruption, so leave it to the reader to handle the stall.
         matches!(verified, Ok(()) | Err(CacheError::Stalled))
     }
 
@@ -448,7 +449,7 @@ impl ResponseStore {
             let others = known.sets.iter().filter(|set| *set != vary).cloned();
             let mut sets: Vec<_> =
                 [vary.clone()].into_iter().chain(others).take(MAX_VARY_SETS).collect();
-            // The one without names is tried last.
+            // Sort the entry for responses without `Vary` last, because it matches every request.
             sets.sort_by_key(HeaderMap::is_empty);
             let variants = VariantList { number: known.number, sets };
             // This fails if a purge has removed the list. A writer cannot check that, because a hidden object counts as absent.
@@ -481,7 +482,7 @@ impl ResponseStore {
         };
         tracing::debug!(key, %error, "a newer head was not stored");
         self.oversized.warn_if_oversize(ResponseKey::parse(key).url, &error);
-        // A purge of the new tags would miss it, unless another request has renewed it.
+        // Remove the response, because a purge by its new tags would miss it. It can stay if another request has already stored those tags.
         if !entry.has_tags_of(head)
             && !matches!(self.reopen(key).await, Ok(Some(now)) if now.has_tags_of(head))
         {
@@ -494,8 +495,8 @@ impl ResponseStore {
         Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::from_object))
     }
 
-    /// Prepares for a purge of `key` by removing the response's slices in the background, because key scans do not find slices. Returns
-    /// whether `key` holds a [`VariantList`].
+    /// Prepares for a purge of `key` by removing the response's slices in the background. Slices are hidden from key scans, so the purge
+    /// would leave them behind. Returns whether `key` holds a [`VariantList`].
     pub(crate) async fn prepare_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
         let varies =
@@ -563,13 +564,13 @@ pub(super) fn hidden_options() -> StoreOptions {
     StoreOptions { ttl: Some(Duration::ZERO), ..StoreOptions::default() }
 }
 
-/// Returns the TTL that listings show for a response. Freshness is decided from the head instead. Never zero, which would make the response
-/// [`hidden_options`].
+/// Returns the TTL that listings show for a response. Freshness is decided from the response headers instead. The TTL is never zero,
+/// because that would hide the response from listings (see [`hidden_options`]).
 fn ttl(head: &Stored) -> Duration {
     head.freshness().lifetime().max(Duration::from_millis(1))
 }
 
-/// Draws a random number. The cause of a failure is logged, because no [`CacheError`] fits it.
+/// Returns a random number from the OS. No [`CacheError`] describes a failure here, so the real cause is logged and `Closed` is returned.
 fn random() -> Result<u64, CacheError> {
     getrandom::u64().map_err(|error| {
         tracing::error!(%error, "a response is not stored, because the system gives no random number");
@@ -589,7 +590,7 @@ pub(super) fn store_options(head: &Stored) -> StoreOptions {
     }
 }
 
-/// The time now.
+/// Returns the current wall-clock time.
 pub(crate) fn now() -> Timestamp {
     Timestamp::from_unix_ms(crate::clock::now_ms())
 }

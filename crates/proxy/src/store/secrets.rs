@@ -1,4 +1,4 @@
-//! The secrets with which mirrors hash credentials into cache keys and seal Xet tickets.
+//! The secrets with which mirrors hash credentials into cache keys, and encrypt the tokens for Xet downloads.
 //!
 //! A single node uses its cache's secret. Cluster members exchange their secrets, so that a replica is found under its original key. All
 //! members create new keys with the oldest secret.
@@ -10,7 +10,8 @@ use super::replace::replace_file;
 use super::responses::ResponseStore;
 use crate::clock::now_ms;
 
-/// Maximum number of key-hashing secrets in a cluster. A node adds a secret only if it joins with cached responses.
+/// Maximum number of secrets that a cluster keeps for hashing credentials into cache keys. The list stays short, because a node adds its
+/// secret only if it joins with cached responses.
 const MAX_SECRETS: usize = 64;
 
 impl ResponseStore {
@@ -29,7 +30,7 @@ impl ResponseStore {
         self.secrets.all.load().to_vec()
     }
 
-    /// Adds this cache's key-hashing secret to the cluster's shared secrets.
+    /// Adds the secret with which this cache hashes credentials into cache keys to the cluster's shared list, unless it is already there.
     pub async fn share_own_secret(&self) {
         let known = self.shared_secrets();
         let bytes = self.cache.secret();
@@ -80,8 +81,8 @@ impl ResponseStore {
         all
     }
 
-    /// Builds a key with `make` for each key-hashing secret, and returns the first key that the cache may hold. Defaults to the key for the
-    /// oldest secret.
+    /// Returns the cache key for a response whose key contains hashed credentials. `make` builds the key from one hashing secret. A cluster
+    /// may have several secrets, so this returns the first key that the cache may hold, or else the key for the oldest secret.
     pub(crate) fn hashed_key(&self, make: impl Fn([u8; 16]) -> String) -> String {
         let Some(usual) = self.secrets.all.load().first().map(|secret| make(secret.bytes)) else {
             return make(self.cache.secret());

@@ -21,7 +21,8 @@ use crate::clock::now_ms;
 
 /// The timeout for writing the soft purge rules to their file.
 const FILE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of URL bytes used in a [`pointer_rule`]. Longer URLs are truncated.
+/// Maximum number of URL bytes in a soft purge rule for a mirror's mutable resources, such as tags ([`pointer_rule`]). Longer URLs are
+/// truncated.
 const MAX_POINTER_BYTES: usize = 512;
 
 /// The active soft purge rules, and the file that persists them across restarts.
@@ -52,7 +53,7 @@ impl SoftPurges {
             }),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "the soft purges cannot be read; all responses of origins are marked stale");
-                // If this fails, the next start does the same.
+                // Ignore a failure to save. The file then stays unreadable, so the next start marks all responses as stale again.
                 drop(purges.add(&Purge::All).await);
             }
         }
@@ -90,7 +91,7 @@ impl SoftPurges {
         let rules = self.rules.load();
         let moved_ms = pointer().map_or(0, |url| rules.newest_by_prefix(&pointer_rule(url)));
         let purged_ms = rules.newest_for(key, || tags(head)).max(moved_ms);
-        // The clock may have gone back.
+        // Cap the purge time at the current time, because the clock may have been set back since the purge.
         (requested_ms <= purged_ms)
             .then(|| head.stale_since(Timestamp::from_unix_ms(purged_ms.min(now_ms()))))
     }
@@ -115,7 +116,8 @@ impl SoftPurges {
         let rules = self.rules.load_full();
         let path = self.path.clone();
         let work = move || {
-            // A request after the answer must have a later time than the rules, or its response would be stale too.
+            // Let the millisecond clock advance before the purge is acknowledged. A request sent right afterwards could otherwise have the
+            // purge's timestamp, and its response would count as stale.
             std::thread::sleep(Duration::from_millis(1));
             path.map_or(Ok(()), |path| replace_file(&path, &serde_json::to_vec(&*rules)?))?;
             *written = count;

@@ -11,10 +11,11 @@ use straightway_cache::Purge;
 const MAX_RULES: usize = 1024;
 /// Maximum total length of the keys, prefixes and tags in all soft purge rules.
 const MAX_BYTES: usize = 256 * 1024;
-/// How far in the future a rule's time may be. A rule that lies further in the future comes from a wrong clock, and
-/// would keep its responses stale until then.
+/// How far in the future a soft purge's timestamp may be. A later timestamp comes from a wrong clock and is reset, because it would keep
+/// the matching responses stale until that time.
 const MAX_FUTURE_MS: u64 = 3_600_000;
-/// The prefix of rules that target mirrors' mutable resources, such as tags. No real key has this prefix.
+/// Marks soft purge rules that apply only to a mirror's *pointers*: mutable resources such as tags. No real cache key starts with this
+/// prefix.
 pub(super) const POINTER_RULE_PREFIX: &str = "http://#";
 
 /// The time of the last soft purge of each key, prefix and tag, in milliseconds since the Unix epoch. 0 stands for none.
@@ -53,7 +54,7 @@ impl SoftRules {
         self.merge_oldest();
     }
 
-    /// Merges the oldest rules into the catch-all rule until the remaining rules fit the limits.
+    /// Folds the oldest rules into the catch-all rule, which applies to every response, until the rest fit `MAX_RULES` and `MAX_BYTES`.
     fn merge_oldest(&mut self) {
         loop {
             let all = self.all;
@@ -64,7 +65,8 @@ impl SoftRules {
             if self.all_rules().count() <= MAX_RULES && bytes <= MAX_BYTES {
                 return;
             }
-            // Writes through mirrors must not make other responses stale.
+            // First fold the rules for mirrors' mutable resources into a catch-all of their own. Writes through a mirror create these
+            // rules, and must not make unrelated responses stale.
             let pointers = self.prefixes.iter().filter(|(text, _)| {
                 text.strip_prefix(POINTER_RULE_PREFIX).is_some_and(|url| !url.is_empty())
             });
@@ -110,7 +112,8 @@ impl SoftRules {
         while let Some((prefix, time)) = self.prefixes.range::<str, _>((Unbounded, end)).next_back()
         {
             let same = prefix.bytes().zip(key.bytes()).take_while(|(a, b)| a == b).count();
-            // Any further prefix of the key is a prefix of this text too.
+            // Continue the search backwards. Any remaining rule that is a prefix of `key` must also be a prefix of the text that `key`
+            // shares with this rule.
             end = if same == prefix.len() {
                 newest = newest.max(*time);
                 Excluded(prefix.as_str())

@@ -55,7 +55,8 @@ impl StoredResponse {
         self.slices.is_some_and(|slices| slices.is_striped)
     }
 
-    /// Whether the body could be spread over several cluster members. That requires a sliced body and a response that can be fresh.
+    /// Whether the body could be spread over several cluster members. The body must be stored in slices, and the response must not need
+    /// revalidation on every use.
     pub(crate) fn can_be_striped(&self) -> bool {
         self.slices.is_some() && !self.head.is_never_fresh()
     }
@@ -66,8 +67,8 @@ impl StoredResponse {
         self.slices.is_some_and(|slices| slices.number == body.slices.number)
     }
 
-    /// Whether this response supersedes the one that the caller saw earlier: its status is below 400, and its receive time differs from
-    /// `seen`.
+    /// Whether this is a non-error response (status below 400) that has replaced the one the caller saw earlier. `seen` is the time at
+    /// which that earlier response was received, if there was one.
     pub(crate) fn supersedes(&self, seen: Option<Timestamp>) -> bool {
         self.head.status().as_u16() < 400 && seen != Some(self.head.times().received)
     }

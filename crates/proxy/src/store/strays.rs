@@ -59,10 +59,10 @@ impl ResponseStore {
         }
     }
 
-    /// Removes orphaned slices under the key prefix `stem` if a different response is now stored under their response key.
+    /// Removes the slices that replaced responses have left behind under the key prefix `stem`.
     ///
-    /// The current response must have a complete body. If its body is spread over the cluster, it is enough that `is_settled` returns true,
-    /// meaning that no more slices are arriving.
+    /// The slices are removed only if the new response has a complete body. If the new body is spread over the cluster, it is enough that
+    /// `is_settled` returns true, meaning that no more slices are arriving.
     pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
         let store = self.uncounted();
         for slices in self.stray_slices(stem).await {
@@ -70,7 +70,7 @@ impl ResponseStore {
                 && !slices.belong_to_head(&head)
                 && (self.has_body(&head) || head.is_striped() && is_settled())
             {
-                // Otherwise the next call tries again.
+                // Ignore errors, because the next call tries again.
                 drop(store.cache.discard(&slices.keys).await);
             }
         }

@@ -1,4 +1,4 @@
-//! Replaces a stored response and frees its old slices, which key scans would not find.
+//! Replaces a stored response and frees its old slices. Slices are hidden from key scans, so they must be removed explicitly.
 use straightway_cache::CacheError;
 
 use super::attributes::SliceLayout;

@@ -1,4 +1,4 @@
-//! The tags of responses, and the warning for a response whose tags or head the cache cannot hold.
+//! Extracts purge tags from response headers, and warns if a response's tags or headers are too large to cache.
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ const MAX_TAGS: usize = 64;
 const MAX_TAG_BYTES: usize = 1024;
 /// Maximum combined size of an object's tags and attributes.
 const MAX_METADATA_BYTES: usize = 17 * 1024;
-/// Maximum number of bytes that precede the response head in an object's attributes.
+/// The space in an object's attributes before the response headers: at most a type byte, an 8-byte body ID and an 8-byte slice length.
 const BEFORE_HEAD_BYTES: usize = 17;
 
 /// Returns a response's purge tags without duplicates. Origins may repeat a tag in several headers, to support different caches.
@@ -35,10 +35,10 @@ pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
     tags_within_limits(head).0.into_iter()
 }
 
-/// Returns the response's tags, and whether any were dropped. `Surrogate-Key` and `xkey` target caches with other limits, so their excess
-/// tags are dropped instead of making the response uncacheable.
+/// Returns the response's purge tags, and whether any were dropped to fit the limits. Only tags from `Surrogate-Key` and `xkey` are
+/// dropped. Origins write those headers for caches with other limits, so an excess there should not make the response uncacheable.
 fn tags_within_limits(head: &Stored) -> (Vec<&str>, bool) {
-    // Most responses have none, and one pass over their names is cheaper than a search for each.
+    // Most responses have no tag header, and one pass over the header names is cheaper than three lookups.
     if !head.headers().keys().any(|name| TAG_HEADERS.contains(name)) {
         return (Vec::new(), false);
     }
@@ -74,7 +74,7 @@ fn split_header<'a>(
     let lines = head.headers().get_all(name).iter();
     let words =
         lines.flat_map(move |line| line.as_bytes().split(move |byte| separators.contains(byte)));
-    // No purge can name a tag that is not UTF-8.
+    // Skip tags that are not UTF-8, because no purge could name them.
     words.filter_map(|tag| str::from_utf8(tag.trim_ascii()).ok()).filter(|tag| !tag.is_empty())
 }
 

@@ -59,7 +59,7 @@ impl TimedCache {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<TimedWriter, CacheError> {
-        // The proxy keeps to the limit of each route itself.
+        // Pass no size limit, because the proxy enforces each route's limit itself.
         let begin = || self.cache.writer_up_to(u64::MAX, key, len, options);
         TimedWriter::begin(&self.watch, DISK_TIMEOUT, begin).await
     }

@@ -5,7 +5,8 @@ use parking_lot::Mutex;
 
 use super::attributes::SliceLayout;
 
-/// The IDs of the sliced bodies that are only shared among their current readers and then discarded.
+/// The IDs of temporary bodies. Their slices are stored only so that the current readers can share one download, and are discarded
+/// afterwards.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TransientBodies(Arc<Mutex<Vec<u64>>>);
 

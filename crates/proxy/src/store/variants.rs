@@ -1,4 +1,4 @@
-//! Responses with one key that differ by fields of the request.
+//! Variants: responses for the same URL that differ by the request headers named in `Vary`.
 use bytes::{Buf, BufMut, Bytes};
 use data_encoding::HEXLOWER;
 use http::HeaderValue;
@@ -70,8 +70,8 @@ pub(crate) fn join_vary_lines(vary: &HeaderMap) -> HeaderMap {
     line.filter(|line| !line.is_empty()).map(|line| (VARY, line)).into_iter().collect()
 }
 
-/// Replaces `Accept-Encoding` in `selecting` with the response's actual coding, so that all requests that get this coding share one variant
-/// key.
+/// Sets `Accept-Encoding` in `selecting`, the request headers that choose a variant, to the response's actual content coding. All requests
+/// that get this coding then share one variant key.
 pub(crate) fn use_response_coding(selecting: &mut HeaderMap, head: &Stored) {
     if let Some(Ok(coding)) = head.shared_coding().map(HeaderValue::from_bytes) {
         selecting.insert(ACCEPT_ENCODING, coding);

@@ -2,8 +2,8 @@
 //!
 //! A slice that is evicted and fetched again is newer, and so unverified. Each cluster member tracks its own slices.
 //!
-//! Each slice also stores its checksum in its own head, so a member can report the checksum without reading the slice. A copy that matched
-//! another member's verified checksum is marked as verified there, and needs no timestamp.
+//! Each slice also stores its checksum in its own headers, so a member can report the checksum without reading the slice's bytes. If a
+//! copied slice matches a checksum that another member has verified, its headers mark it as verified, regardless of the timestamp.
 use std::ops::Range;
 
 use futures_util::future::BoxFuture;
@@ -20,9 +20,10 @@ use super::timed::TimedWriter;
 use crate::checksums::RightSums;
 use crate::request::mirrored::{VERIFIED_HEADER, parse_header};
 
-/// The header that stores a slice's checksum in the slice's own head.
+/// The header that records a slice's checksum. Each slice is stored with its own copy of the response headers.
 const CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightway-checksum");
-/// The header that stores a slice's checksum if it matched a verified copy. Other slices use [`CHECKSUM_HEADER`].
+/// The header that records a slice's checksum when it matches the checksum of a verified copy of that slice. Its presence marks the slice
+/// as verified. Other slices use [`CHECKSUM_HEADER`].
 const VERIFIED_CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightway-right-checksum");
 
 /// The kind of object that a checksum covers, which determines the header that stores the checksum.
@@ -174,7 +175,7 @@ pub(super) fn rebuild_head(
     field: Option<(HeaderName, HeaderValue)>,
 ) -> Stored {
     let mut fields = head.headers().clone();
-    // A checksum holds only for the object that it was made for.
+    // Remove the checksums, because the new headers may be stored with a different object than the one they cover.
     fields.remove(CHECKSUM_HEADER);
     fields.remove(VERIFIED_CHECKSUM_HEADER);
     if let Some((name, value)) = field {
@@ -184,7 +185,7 @@ pub(super) fn rebuild_head(
 }
 
 fn sum_in(slice: &Object, names: &[HeaderName]) -> Option<u32> {
-    // Not `describe`, because the slices of one body would displace the heads that the thread remembers.
+    // Bypass the per-thread cache of `decode_cached`, because the many slices of one body would evict its other entries.
     let DecodedAttributes::Response(head, _) = attributes::decode(slice.attributes().clone())?
     else {
         return None;

@@ -23,7 +23,7 @@ impl ResponseStore {
     pub(crate) async fn favor_whole(&self, entry: &StoredResponse) -> bool {
         self.favor(&entry.object.meta().key);
         let Some(body) = entry.sliced_body() else { return true };
-        // An origin may state any length.
+        // Bound the loop below, because an origin can claim any length.
         if body.len > self.capacity() {
             return false;
         }

@@ -52,7 +52,7 @@ pub(super) struct ServerBody {
     withheld: Option<Bytes>,
 }
 
-/// A body whose socket was taken from hyper.
+/// A response body that is read directly from the socket, after the socket was taken over from hyper.
 pub(super) struct UnframedBody {
     /// The bytes that hyper has read from the socket after the head.
     pub(super) read: VecDeque<Bytes>,
@@ -98,15 +98,15 @@ impl OriginBody {
         }
     }
 
-    /// Takes the socket from hyper for direct reading, if the body length is known and at least `min_len`. After `Some`, this body must not
-    /// be used. After `None`, it is unchanged.
+    /// Takes the socket over from hyper so that the body can be read directly. Requires a known body length of at least `min_len`. If this
+    /// returns `Some`, `self` must not be used again. If it returns `None`, `self` is unchanged.
     pub(super) fn take_socket(&mut self, min_len: u64) -> Option<UnframedBody> {
         let BodySource::Server(body) = &mut self.source else { return None };
         let len = body.incoming.size_hint().exact().filter(|len| *len >= min_len)?;
         let lease = body.lease.as_ref().filter(|lease| !lease.is_upload)?;
         let connection = lease.sender.take_connection()?;
         let mut read = VecDeque::new();
-        // An error is not lost: the socket ends early as well.
+        // Drain the frames that hyper has buffered. An error can be ignored here, because reading the socket will then end early too.
         let mut cx = Context::from_waker(Waker::noop());
         while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body.incoming).poll_frame(&mut cx) {
             read.extend(frame.into_data());

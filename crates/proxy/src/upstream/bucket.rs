@@ -117,7 +117,7 @@ impl OriginClient {
             ServerFailure { error: OriginError::Bucket(why.to_owned()), is_final: true }
         })?));
         let settings = &route.settings;
-        // One stored response then fits all clients.
+        // Drop the client's `Accept-Encoding`, so that one cached response suits all clients.
         if settings.request_headers.set.iter().all(|(name, _)| name != ACCEPT_ENCODING) {
             outgoing.head.headers.remove(ACCEPT_ENCODING);
         }
@@ -250,7 +250,7 @@ async fn send_and_read_error_code(
     if outgoing.head.method != Method::HEAD || !depends_on_code(response.status()) {
         return Ok(response);
     }
-    // The code is in the body, which only a `GET` has.
+    // Repeat the `HEAD` as a one-byte `GET`, because the S3 error code is only in the response body.
     let mut get = OutgoingRequest::new(Request::from_parts(outgoing.head.clone(), no_body()));
     get.head.method = Method::GET;
     get.signature = outgoing.signature.take();
@@ -270,7 +270,8 @@ async fn strip_error_body(
     }
     let (mut head, body) = response.into_parts();
     let body = match read_body(body, server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await {
-        // A refusal of the key would pass for one of the object, and remove that.
+        // Fail if the error code cannot be read. A rejected access key would otherwise look like a forbidden object, and the cached copy
+        // would be removed.
         Err(error) if depends_on_code(head.status) => return Err(ServerFailure::retryable(error)),
         body => body.unwrap_or_default(),
     };

@@ -42,12 +42,12 @@ pub(super) enum BucketAnswer {
     Outage(BucketOutage),
 }
 
-/// Why a bucket cannot be read.
+/// A failure that affects the whole S3 bucket rather than one object.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BucketOutage {
     /// A temporary failure, so a retry may succeed. Holds the status to send to clients.
     Passing(StatusCode),
-    /// The bucket does not accept the signature. Holds the message.
+    /// The bucket rejected the node's access key or signature. Holds the error message.
     Key(String),
     /// The bucket is in another region or at another endpoint. Holds the error message.
     Endpoint(String),
@@ -61,7 +61,7 @@ impl BucketAnswer {
         let number = status.as_u16();
         let code = text(ERROR_CODE);
         let region = text(REGION).filter(|region| region.len() <= MAX_REGION_BYTES);
-        // Clients would take a redirect without a target for the object.
+        // Treat a redirect without `Location` as an error, because clients would mistake its body for the object.
         let leads_nowhere =
             status.is_redirection() && number != 304 && !fields.contains_key(LOCATION);
         if leads_nowhere
@@ -82,7 +82,7 @@ impl BucketAnswer {
                 )))
             }
             StatusClass::Outage => Self::Outage(BucketOutage::Passing(status)),
-            // S3 gives it the status 400.
+            // S3 reports `RequestTimeout` with status 400. The error is temporary, so turn it into a 503.
             _ if code == Some("RequestTimeout") => {
                 Self::Outage(BucketOutage::Passing(StatusCode::SERVICE_UNAVAILABLE))
             }
@@ -105,12 +105,13 @@ pub(super) fn make_shareable(status: StatusCode, fields: &mut HeaderMap) {
     {
         fields.remove(VARY);
     }
-    // Google Cloud Storage says so of each object that is not public and states no lifetime. The one user is the node.
+    // Google Cloud Storage sends `private, max-age=0` for every non-public object that has no lifetime of its own. Ignore that, because the
+    // node is the only user the bucket sees.
     if sorted_header_values(fields, &CACHE_CONTROL) == ["max-age=0", "private"] {
         fields.remove(CACHE_CONTROL);
         fields.remove(EXPIRES);
     }
-    // The head of a range may become that of the whole object.
+    // Remove checksum headers from a partial response, because its headers may be cached as the headers of the whole object.
     if status == StatusCode::PARTIAL_CONTENT {
         remove_checksums(fields);
     }

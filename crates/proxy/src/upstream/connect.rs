@@ -46,7 +46,8 @@ pub(super) struct ServerAddress {
 }
 
 impl ServerAddress {
-    /// Builds a server's address with the route's proxy and TLS settings. `tls` is the default for routes without TLS settings.
+    /// Builds a server's address with the route's proxy and TLS settings. `reach` says why the route may contact the server, and only an
+    /// origin gets the client certificate. `tls` is the default for routes without TLS settings.
     pub(super) fn new(
         scheme: &Scheme,
         authority: &Authority,
@@ -119,7 +120,7 @@ impl ServerAddress {
     async fn dial(&self) -> Result<TcpStream, OriginError> {
         let addresses = self.resolve().await?.into_iter();
         let stream = connect_to_any(addresses).await.map_err(|error| self.connect_error(error))?;
-        // Without this a small request waits for the server's delayed acknowledgement.
+        // Disable Nagle's algorithm, which would make a small request wait for the server's delayed ACK.
         stream.set_nodelay(true).map_err(OriginError::unreachable)?;
         Ok(stream)
     }
@@ -145,7 +146,7 @@ impl ServerAddress {
             certificate
                 .map_or_else(|| tls.clone(), |certificate| pinned_tls_config(tls, certificate))
         };
-        // tokio-rustls reports the errors of TLS itself as this kind.
+        // tokio-rustls reports TLS errors, such as a rejected certificate, as `InvalidData`.
         let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
         let known = pin.certificate(PIN_LIFETIME).await;
         let mut result = self.tls_handshake(stream, trusting(known.clone())).await;
@@ -184,8 +185,8 @@ impl ServerAddress {
         Ok(found)
     }
 
-    /// Returns false if the host has a local name or resolves to any private address, since the proxy could pick that address. A failed
-    /// lookup counts as public.
+    /// Whether the host appears to be on the public internet. Returns `false` for a local name, or if any resolved address is private,
+    /// because the outgoing proxy could pick that address. A failed DNS lookup counts as public.
     async fn seems_public(&self) -> bool {
         if is_local_name(&self.host) {
             return false;

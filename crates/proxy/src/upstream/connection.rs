@@ -56,9 +56,9 @@ impl Connection {
 pub(super) struct RequestSender {
     requests: SendRequest<UploadBody>,
     ending: Arc<Ending>,
-    /// The connection. Its task owns it, so that the connection closes when the task ends.
+    /// A weak reference to the connection. The background task owns the connection, so that it closes when the task ends.
     connection: Weak<Mutex<Option<Connection>>>,
-    /// The task that the connection lives in.
+    /// A handle that aborts the background task driving the connection.
     task: AbortHandle,
     /// When the socket was connected.
     pub(super) opened: Instant,
@@ -138,7 +138,7 @@ impl Socket {
         if self.refused.is_none() && !self.is_closed {
             tracing::debug!(%error, "an origin takes no more of a request");
             self.refused = Some(error);
-            // hyper reads before it sends again. From then on, what it reads wakes it.
+            // Wake the task once, so that hyper tries to read before it writes again. After that, incoming data wakes the task.
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -213,7 +213,8 @@ pub(super) fn start_http1(
         .max_headers(MAX_FIELDS)
         .max_buf_size(MAX_BUFFER_BYTES)
         .max_header_size(MAX_HEAD_BYTES)
-        // A proxy removes both, or refuses the response (RFC 9112 §5.1, §5.2).
+        // Accept spaces before a header's colon, and folded header lines. A proxy must either normalize these or reject the response (RFC
+        // 9112 §5.1, §5.2).
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
         .handshake(TokioIo::new(io))
@@ -228,7 +229,8 @@ pub(super) fn start_http1(
         *slot = None;
         Poll::Ready(result)
     });
-    // hyper calls a connection ready only after it has been polled, and the next request may come before the task has run.
+    // Poll the connection once now. hyper reports it as ready only after the first poll, and a request may arrive before the spawned task
+    // has run.
     (&mut running).now_or_never().transpose()?;
     Ok(RequestSender { requests, ending, connection, task: spawn(running), opened })
 }

@@ -132,7 +132,7 @@ impl OriginCounter {
     }
 
     fn record_bad_status(&self, status: StatusCode) {
-        // Any client can cause these two with a healthy origin.
+        // Do not count 501 and 505 towards an outage, because any client can provoke them from a healthy origin.
         if matches!(status, StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED) {
             bump(&self.faults[OriginFault::Status as usize], 1);
             self.streak.iter().for_each(|streak| streak.record_response());
@@ -193,13 +193,13 @@ impl OriginCounter {
 /// A snapshot of the node's counters for one origin.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OriginStats {
-    /// Scheme, host and port.
+    /// The origin's name, as `scheme://host:port`.
     pub origin: String,
     /// The number of requests, including those that got no response.
     pub requests: u64,
     /// Body bytes of the origin's responses.
     pub received_bytes: u64,
-    /// Errors, by [`OriginFault`].
+    /// The number of errors of each kind, indexed by [`OriginFault`].
     pub faults: [u64; OriginFault::ALL.len()],
     /// A histogram of the time to response headers, with one bucket per bound in [`ORIGIN_BOUNDS_US`] and an overflow bucket.
     pub latency: [u64; ORIGIN_BOUNDS_US.len() + 1],
@@ -207,7 +207,7 @@ pub struct OriginStats {
     pub latency_sum_ns: u64,
     /// The origin's latest failures, if it is failing.
     pub outage: Option<Outage>,
-    /// Whether a link or a redirect has led to this server.
+    /// True if the node reached this server through a link or redirect from an origin.
     pub is_linked: bool,
 }
 

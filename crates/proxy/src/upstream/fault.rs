@@ -1,18 +1,18 @@
-//! The errors of an origin, and whether the latest ones mean that it is failing.
+//! Classifies origin errors, and detects outages from consecutive failures.
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The number of consecutive bad responses after which an origin counts as failing. A single request with no response at all has the same
-/// effect.
+/// The number of consecutive bad responses after which an origin counts as failing. If a request gets no response at all, the origin counts
+/// as failing immediately.
 const BAD_RESPONSE_THRESHOLD: u64 = 3;
 /// Maximum number of outages logged per origin in each [`LOG_PERIOD`], so that a flapping origin cannot flood the log.
 const MAX_LOGGED_OUTAGES: u32 = 5;
 /// The rate-limiting period for log messages about outages.
 const LOG_PERIOD: Duration = Duration::from_mins(1);
 
-/// The kind of an error of an origin.
+/// The category under which an origin error is counted in the statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum OriginFault {
@@ -30,7 +30,7 @@ impl OriginFault {
     /// All variants, in discriminant order.
     pub const ALL: [Self; 4] = [Self::Unreachable, Self::TimedOut, Self::Broken, Self::Status];
 
-    /// The name in metrics.
+    /// Returns the label for this kind of error in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Unreachable => "unreachable",
@@ -50,7 +50,7 @@ pub struct Outage {
     pub requests: u64,
     /// The time since the last failure.
     pub age: Duration,
-    /// True if all origins of some route are failing. Mirror routes are excluded, because they keep serving cached content.
+    /// True if this outage leaves a route with no working origin. Mirror routes do not count, because they keep serving cached content.
     pub stops_route: bool,
     /// Whether the server is an origin of a mirror.
     pub is_mirrored: bool,
@@ -141,7 +141,8 @@ impl FailureStreak {
     #[cold]
     fn recover(&self) {
         let mut failures = self.failures.lock();
-        // A body that breaks off has a good head too. So the count stays until this body has had its chance to break.
+        // If the last failure was a truncated body, good headers do not prove recovery, because this body may be truncated too. Keep the
+        // failure count until the next good response.
         if !matches!(failures.last.take(), Some((_, FailureStage::Body, _))) {
             failures.count = 0;
             self.has_failures.store(false, Ordering::Relaxed);

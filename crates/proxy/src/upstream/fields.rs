@@ -1,4 +1,4 @@
-//! The fields of a request on its way to an origin.
+//! Adjusts the headers of requests to an origin, and of the origin's responses.
 use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
@@ -48,7 +48,8 @@ pub(super) fn generate_via() -> HeaderValue {
 /// removed too, because some servers treat `_` as `-`. If `is_signed`, object store headers such as `x-amz-meta-git_sha` stay, because the
 /// signature covers them.
 pub(crate) fn remove_untrusted(headers: &mut HeaderMap, is_signed: bool) {
-    // hyper sends the body without waiting for the origin's consent, and `Proxy-Authorization` is for this node.
+    // Also remove `Expect`, because hyper sends the body without waiting for `100 Continue`, and `Proxy-Authorization`, which is meant for
+    // this node.
     let is_unreliable = |name: &&HeaderName| {
         let name = name.as_str();
         name.starts_with("x-forwarded")
@@ -142,7 +143,7 @@ pub(crate) fn apply_response_headers(
 
 /// Adds the `Forwarded` and `X-Forwarded-*` headers. Call this after [`remove_untrusted`].
 pub(crate) fn add_forwarded(headers: &mut HeaderMap, from: &ForwardedFor) {
-    // The other fields are slices of `Forwarded`, so that all of them take one allocation.
+    // Build `Forwarded` first and slice the `X-Forwarded-*` values out of it, so that all these headers share one allocation.
     let mut all = String::with_capacity(128);
     let mut push = |before: &str, value: &str, after: &str| {
         let start = all.len() + before.len();
@@ -153,7 +154,7 @@ pub(crate) fn add_forwarded(headers: &mut HeaderMap, from: &ForwardedFor) {
         IpAddr::V4(peer) => push("for=", &format_ipv4(peer), ";"),
         IpAddr::V6(peer) => push("for=\"[", &peer.to_string(), "]\";"),
     });
-    // Quotes and the like would end the value early.
+    // Forward the host only if it has no special characters. A quote, for example, would end the quoted value early.
     let is_host = |host: &&str| {
         host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
     };

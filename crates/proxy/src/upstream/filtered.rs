@@ -1,4 +1,4 @@
-//! The body of a document, as a mirror stores it.
+//! Transforms a document's body, as it is read, into the form that a mirror stores.
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 

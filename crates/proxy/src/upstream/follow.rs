@@ -1,4 +1,4 @@
-//! Requests to URLs that an origin names, and the following of its redirects.
+//! Follows an origin's redirects, and sends requests to the URLs that it links to.
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -46,7 +46,7 @@ pub(crate) struct FollowedResponse {
     pub(crate) response: Response<OriginBody>,
     /// The URL of the final response. After a redirect, the query is removed, because it may contain a signature.
     pub(crate) url: Uri,
-    /// The headers of each redirect from the first server, in order.
+    /// The response headers of each redirect sent by the server that got the original request, in order.
     pub(crate) redirects: Vec<HeaderMap>,
     /// The headers of each redirect received after leaving the first server.
     later_redirects: Vec<HeaderMap>,
@@ -56,7 +56,7 @@ pub(crate) struct FollowedResponse {
     pub(super) target: Option<Arc<RedirectTarget>>,
 }
 
-/// The last request of a chain of redirects.
+/// The final request of a redirect chain, saved so that later range requests can skip the redirects.
 pub(super) struct RedirectTarget {
     pub(super) url: Uri,
     pub(super) fields: HeaderMap,
@@ -77,8 +77,8 @@ pub(crate) enum RedirectRights<'a> {
     Login(&'a dyn ChallengeHandler),
 }
 
-/// Handles HTTP authentication challenges. In each method, `elsewhere` is set to the server's URL if that server must not receive the
-/// origin's credentials.
+/// Handles HTTP authentication challenges. In each method, `elsewhere` is `None` if the server may receive the origin's credentials.
+/// Otherwise it holds the server's URL.
 pub(crate) trait ChallengeHandler: Sync {
     /// Returns the `Authorization` value to send on the first attempt, before any challenge.
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;
@@ -104,7 +104,7 @@ pub(crate) enum LoginOutcome {
     NoToken(Response<()>),
 }
 
-/// A response extension that marks an error as coming from the token service.
+/// A response extension that marks an error response as coming from the service that issues access tokens, rather than from the origin.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NoToken;
 
@@ -305,8 +305,8 @@ impl OriginClient {
         Err(OriginError::Refused(format!("it redirects more than {MAX_REDIRECTS} times").into()))
     }
 
-    /// Sends a request through `send`, and retries once if `login` can answer a 401 challenge. Afterwards, `fields` holds the last
-    /// `Authorization` sent.
+    /// Sends a request through `send`, and retries once if `login` can answer a 401 challenge. `elsewhere` is the server's URL if that
+    /// server must not receive the origin's credentials. Afterwards, `fields` holds the last `Authorization` sent.
     pub(crate) async fn send_with_login<F>(
         &self,
         route: &Route,
@@ -341,8 +341,8 @@ impl OriginClient {
         }
     }
 
-    /// Sends the request for the redirect target `url`. After leaving the first server, a `HEAD` is sent as a one-byte `GET`, because
-    /// signed URLs often allow only `GET`.
+    /// Sends the request for the redirect target `url`. If the redirects have left the first server (`has_left`), a `HEAD` is sent as a
+    /// one-byte `GET`, because signed URLs often allow only `GET`. `is_for_origin` allows the route's headers and credentials to be added.
     async fn send_redirected(
         &self,
         route: &Route,
@@ -354,7 +354,7 @@ impl OriginClient {
         if !has_left || method != Method::HEAD {
             return self.send_to(route, url, method.clone(), fields, is_for_origin).await;
         }
-        // Signatures are often for `GET` only.
+        // Send a one-byte `GET` instead of the `HEAD`, because a signed URL is often valid only for `GET`.
         let mut ranged = fields.clone();
         ask_for_first_byte(&mut ranged);
         let response = self.send_to(route, url, Method::GET, ranged, false).await?;
@@ -392,7 +392,7 @@ pub(crate) fn ask_for_first_byte(headers: &mut HeaderMap) {
 /// Converts the response to a one-byte `GET` (see [`ask_for_first_byte`]) into a `HEAD` response.
 pub(crate) async fn into_head_response(response: Response<OriginBody>) -> Response<OriginBody> {
     let (mut head, body) = response.into_parts();
-    // An empty file has no first byte.
+    // A 416 counts as success too. It means that the file is empty, and so has no first byte.
     if matches!(head.status, StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE) {
         let range = head.headers.remove(CONTENT_RANGE);
         let len =
@@ -433,8 +433,8 @@ fn configured_authority<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'
     }
 }
 
-/// If the redirect target `next` uses the overridden `Host` that was sent to the origin, rewrites `next` to the origin's real address,
-/// taken from `url`.
+/// Rewrites the redirect target `next` to the origin's real address, taken from the requested `url`. This is needed when the route
+/// overrides `Host` and the origin redirects to that host name. Returns `None` for any other redirect.
 fn rewrite_to_origin(
     settings: &RouteSettings,
     headers: &HeaderMap,
@@ -444,7 +444,7 @@ fn rewrite_to_origin(
     let host = sent_host(settings, headers)?.to_str().ok()?;
     let scheme = next.scheme_str()?;
     let authority = configured_authority(settings, url)?;
-    // Applications take the scheme from `X-Forwarded-Proto`.
+    // Also accept the scheme that was sent in `X-Forwarded-Proto`, because applications build their redirects from that header.
     let is_told =
         headers.get(fields::X_FORWARDED_PROTO).is_some_and(|forwarded| forwarded == scheme);
     let named = format!("{scheme}://{host}/").parse().ok()?;

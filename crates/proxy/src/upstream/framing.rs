@@ -36,7 +36,7 @@ pub(super) fn parse_transfer_encoding(
         ends_chunked = is("chunked");
         if ends_chunked { chunked += 1 } else { others += 1 }
     }
-    // hyper undoes the chunks only if they come last, and only once.
+    // hyper decodes `chunked` only once, and only if it is the last coding. Reject any other use of it.
     if chunked > 1 || chunked == 1 && !ends_chunked {
         return Err(framing_error(
             "its bytes are coded after they were cut into chunks".to_owned(),

@@ -32,8 +32,9 @@ impl std::fmt::Debug for LastRedirect {
 }
 
 impl LastRedirect {
-    /// Sends a range request directly to the remembered redirect target, and any other request through `ask`, which starts at the origin.
-    /// If the target rejects the request, one caller gets a new target from the origin while the others wait.
+    /// Sends a range request directly to the remembered redirect target. Any other request awaits `ask`, which sends it to the origin and
+    /// follows the redirects. If the remembered target rejects a request, one caller uses `ask` to get a new target while the other callers
+    /// wait.
     pub(crate) async fn send(
         &self,
         client: &OriginClient,
@@ -106,7 +107,8 @@ impl OriginClient {
         let status = response.status();
         let settings = &route.settings;
         if !redirects.is_empty() {
-            // Otherwise `Connection` could name the fields that carry the limits.
+            // Remove hop-by-hop headers first. Otherwise `Connection` could name the caching headers that are set below, and they would be
+            // stripped later.
             straightway_caching::remove_hop_by_hop(response.headers_mut());
             let redirects = RedirectChain { fields: &redirects, has_left, had_credentials };
             redirects.restrict_caching(&settings.policy, status, response.headers_mut(), now);
@@ -131,7 +133,8 @@ async fn ask_target(
     }
     let response = client.send_to(route, &target.url, Method::GET, sent, !target.has_left).await?;
     let status = response.status();
-    // A new URL would not be throttled less, but may name a server that is well. A 200 may be a login page.
+    // Pass a 429 on, because a new URL would be throttled too. After other errors, ask the origin again, because it may redirect to a
+    // healthy server. Reject a 200 as well, because it may be a login page.
     if !matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::TOO_MANY_REQUESTS) {
         drain(response.into_body()).await;
         return Err(OriginError::Refused(format!("its status is {status}").into()));

@@ -55,16 +55,17 @@ impl RedirectChain<'_> {
             must_revalidate |= directives.must_revalidate || directives.proxy_revalidate;
             cap = cap.min(lifetime_of_redirect(policy, redirect, &directives, now));
         }
-        // A lifetime that is only guessed must not become a stated one, which all users would share.
+        // Check whether the response or the route sets a lifetime. A heuristic lifetime must not be written into the headers, because all
+        // users would then share the response.
         let last = ResponseDirectives::of(fields, &policy.targeted);
         let is_chosen = states_lifetime(fields, &last)
             || policy.default_lifetime.is_some() && is_success(status);
         if is_private || self.had_credentials && !self.has_left && !is_chosen {
             return make_private(policy, fields);
         }
-        // A 304 may leave out the fields by which the stored response would get a longer lifetime.
+        // Always cap the lifetime of a 304. It may omit the headers that give the stored response a longer lifetime.
         let is_renewal = status == StatusCode::NOT_MODIFIED;
-        // Without directives of its own, it keeps the stored ones, which have been limited.
+        // Leave a 304 without cache directives unchanged. The stored directives then stay in effect, and they are already capped.
         if is_renewal
             && !cap.is_zero()
             && !last.targeted
@@ -76,7 +77,8 @@ impl RedirectChain<'_> {
         let stated = freshness(policy, status, fields, now);
         let left =
             (is_renewal || stated.lifetime() > cap).then(|| time_left(&stated, now).min(cap));
-        // The other server did not see the credentials, so it had no reason to say `public`.
+        // Add `public` on behalf of the redirect's target server. That server never saw the client's credentials, so it had no reason to
+        // send the directive.
         let is_public = self.had_credentials && self.has_left && status == StatusCode::OK;
         if left.is_none() && !is_public && !must_revalidate {
             return;
@@ -87,7 +89,8 @@ impl RedirectChain<'_> {
         }
         edit_directives(policy, fields, |directives| {
             directives.public |= is_public && directives.private != DirectiveScope::Everything;
-            // It also allows sharing in spite of `Authorization`, which only the redirects' `public` has allowed so far.
+            // Do not add `must-revalidate` if the final server saw the credentials. That directive also permits sharing despite
+            // `Authorization`, and only the redirects have permitted that, with `public`.
             directives.must_revalidate |=
                 must_revalidate && (self.has_left || !self.had_credentials);
             if let Some(left) = left {
@@ -101,8 +104,8 @@ impl RedirectChain<'_> {
     }
 }
 
-/// Returns how long a redirect may be assumed to lead to the same content. With `no-cache` or `no-store`, the route's default lifetime
-/// still applies, because those directives concern the signed target URL, which is not stored.
+/// Returns how long a redirect may be assumed to lead to the same content. A redirect with `no-cache` or `no-store` still gets the route's
+/// default lifetime, if there is one. Those directives protect the signed URL in `Location`, and the node caches only the content.
 fn lifetime_of_redirect(
     policy: &Policy,
     fields: &HeaderMap,
@@ -162,7 +165,7 @@ fn is_shareable(
     now: Timestamp,
 ) -> bool {
     let stored = policy.store(request, &ResponseHead { status: StatusCode::OK, headers }, now, now);
-    // A 304 need not repeat what the stored response forbids.
+    // A 304 never counts as shareable, because it may omit the directives with which the stored response forbids sharing.
     status != StatusCode::NOT_MODIFIED
         && matches!(stored, Ok(Storable::Whole(stored)) if !stored.is_never_fresh())
 }

@@ -1,7 +1,7 @@
 //! Connection-based authentication: NTLM and Negotiate (RFC 4559).
 //!
-//! A connection that has carried such credentials never returns to the pool. It is closed after its response, unless that is a challenge,
-//! which the client must answer on the same connection.
+//! A connection that has carried such credentials never returns to the pool, and is closed after its response. The exception is a 401
+//! challenge, which the client must answer on the same connection.
 use std::sync::Arc;
 
 use http::HeaderMap;
@@ -41,7 +41,7 @@ pub(crate) fn uses_connection_auth(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(AUTHORIZATION).into_iter();
     let mut values = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     values.any(|value| {
-        // By prefix, because some servers do not look for the space.
+        // Match the scheme as a prefix, because some servers accept it without the space that should follow.
         ["NTLM", "Negotiate", "Kerberos"].iter().any(|scheme| {
             let start = value.trim_ascii_start().get(..scheme.len());
             start.is_some_and(|start| start.eq_ignore_ascii_case(scheme.as_bytes()))

@@ -1,7 +1,8 @@
-//! Pins the certificate of another member's data listener.
+//! TLS certificate pinning for HTTPS requests to other cluster members.
 //!
-//! Members dial each other by IP addresses, which a certificate seldom names. So a member sends its certificate over the cluster's
-//! authenticated connection, and its listener must prove the key of exactly that one. Names, issuers and dates add nothing to this.
+//! Members connect to each other by IP address, which certificates rarely list. So each member sends its certificate over the cluster's
+//! authenticated connection, and its HTTPS listener must prove that it holds the key of exactly that certificate. Checking names, issuers
+//! or dates would add no security.
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,7 @@ impl MemberPin {
         let mut last = self.last.lock().await;
         if last.asked.is_none_or(|asked| asked + max_age <= called) {
             let asked = Some(Instant::now());
-            // A member that is too busy to answer keeps its pin.
+            // Keep the previous certificate if the member does not answer, because it may just be busy.
             let certificate = self.member.certificate().await.or_else(|| last.certificate.take());
             *last = LastAnswer { asked, certificate };
         }
@@ -66,7 +67,7 @@ pub(super) fn pinned_tls_config(tls: &ClientConfig, certificate: Bytes) -> Arc<C
     let algorithms = tls.crypto_provider().signature_verification_algorithms;
     let mut tls = tls.clone();
     tls.dangerous().set_certificate_verifier(Arc::new(PinVerifier { certificate, algorithms }));
-    // A resumed session shows no certificate.
+    // Disable session resumption, because a resumed session presents no certificate to compare with the pin.
     tls.resumption = Resumption::disabled();
     Arc::new(tls)
 }

@@ -45,7 +45,7 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// Timeout for sending the rest of a request body after the server has already responded.
 const UPLOAD_FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One thread's connections to all servers that it has asked.
+/// One network thread's connection pool, with an entry for each server that the thread has contacted.
 #[derive(Debug)]
 pub(super) struct ServerPool {
     tls: Mutex<Arc<ClientConfig>>,
@@ -184,12 +184,13 @@ impl ServerPool {
         };
         let [plain, encrypted] = &mut *self.servers.lock();
         plain.retain(|authority, _| is_named(authority));
-        // A server with TLS and its connections depend on the certificates that were trusted before.
+        // Drop all TLS servers, because their settings and open connections rely on the previously trusted certificates.
         encrypted.clear();
         self.others.lock().clear();
     }
 
-    /// Returns the pool entry for a server with the route's TLS and proxy settings, creating the entry if needed.
+    /// Returns the pool entry for a server with the route's TLS and proxy settings, creating the entry if needed. `reach` says why the
+    /// route may contact the server, and each reason gets separate connections.
     pub(super) fn server(
         &self,
         scheme: &Scheme,
@@ -211,7 +212,8 @@ impl ServerPool {
         server
     }
 
-    /// Returns the pool entry for one of the route's origins, or for the data listener of `member` if given.
+    /// Returns the pool entry for one of the route's origins. If `member` is given, the server is that cluster member, and HTTPS
+    /// connections pin its certificate.
     pub(super) fn origin(
         &self,
         scheme: &Scheme,
@@ -236,7 +238,7 @@ impl ServerPool {
     ) -> Arc<PooledServer> {
         let tls = settings.tls.as_ref().map_or("", |tls| &tls.fingerprint);
         let proxy = settings.proxy_for(authority).map_or("", |proxy| &proxy.fingerprint);
-        // An address may pass from one member to another.
+        // Include the member ID in the pool key, because another member may later take over the same address.
         let id = member.map(|member| member.id());
         let key = format!("{scheme}://{authority} {reach:?} {tls} {proxy} {id:?}");
         let mut others = self.others.lock();
@@ -393,7 +395,7 @@ impl ConnectionPermit {
         if let Some(sender) = of_handshake.or_else(|| self.take_idle(reuse)) {
             return Ok(self.lease(sender, true));
         }
-        // Boxed: it is rare, and larger than all else that a request carries.
+        // Box the future. Connections are rarely opened, and this state is larger than all the rest of a request's future.
         let opened = Box::pin(self.server.address.open());
         let opened = tokio::time::timeout(limit, opened).await;
         let mut skipped_until = self.server.skipped_until.lock();
@@ -466,7 +468,8 @@ impl ConnectionLease {
         } else if is_last {
             sender.abort();
         } else if !sender.is_closed() {
-            // The server answered before it had the whole request.
+            // The server responded before it had received the whole request. Let the upload finish in the background before reusing the
+            // connection.
             tokio::spawn(async move {
                 match tokio::time::timeout(UPLOAD_FINISH_TIMEOUT, sender.ready()).await {
                     Ok(Ok(())) => slot.server.store_for_reuse(sender, next_user),

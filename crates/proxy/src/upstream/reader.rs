@@ -23,13 +23,13 @@ use crate::upstream::counters::OriginCounter;
 /// Minimum body size for reading directly from the socket, bypassing hyper. For smaller bodies, copying is cheaper than handing the socket
 /// back to hyper.
 const MIN_DIRECT_BYTES: u64 = 64 * 1024;
-/// Maximum size of a chunk read directly from the socket. It takes as much memory as the three 256 KiB chunks that hyper would buffer, but
-/// one large chunk cuts the cost of relaying by a sixth.
+/// Maximum size of a chunk read directly from the socket. hyper would buffer the same amount as three 256 KiB chunks. Relaying one large
+/// chunk instead costs a sixth less.
 const CHUNK_BYTES: usize = 768 * 1024;
 
 /// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.
 pub(crate) struct BodyReader {
-    /// Bytes that hyper has read, and the caller has not.
+    /// Bytes that have been received but not yet returned to the caller.
     unread: VecDeque<Bytes>,
     rest: Rest,
 }
@@ -37,7 +37,7 @@ pub(crate) struct BodyReader {
 /// Where a [`BodyReader`] gets more data once its buffered bytes are consumed.
 enum Rest {
     Frames(OriginBody),
-    /// The socket, read directly. Boxed, because most bodies are short, and each would carry this state.
+    /// Reads directly from the socket. Boxed to keep the enum small, because most bodies are short and never use this variant.
     Socket(Box<Direct>),
     Nothing,
     /// The socket has failed, and is closed.
@@ -66,7 +66,7 @@ impl BodyReader {
         let mut left = len;
         for bytes in &mut read {
             let body_bytes = clamp_len(bytes.len(), left);
-            // Bytes beyond the body must not become the response to the next request.
+            // If the server sent bytes beyond the body, do not reuse the connection. They could be mistaken for the next response.
             lease.is_last |= body_bytes < bytes.len();
             bytes.truncate(body_bytes);
             counter.received(body_bytes);
@@ -176,7 +176,8 @@ impl Direct {
     ) -> Poll<Result<Bytes, OriginError>> {
         let wanted = clamp_len(CHUNK_BYTES, max_len.min(self.left));
         let mut chunks = take(&mut self.chunks);
-        // Short chunks that are still in use share a buffer, rather than hold one each.
+        // Allocate only if the current buffer has little room left. Short chunks then share one buffer, instead of each keeping a whole
+        // buffer alive.
         if !chunks.try_reclaim(wanted) && chunks.capacity() <= wanted / 4 {
             chunks = BytesMut::with_capacity(wanted);
         }
@@ -216,7 +217,7 @@ impl Direct {
 /// Polls for the next data chunk of `body`, skipping trailers. Returns an empty chunk only at the end of the body.
 fn poll_data(body: &mut OriginBody, cx: &mut Context<'_>) -> Poll<Result<Bytes, OriginError>> {
     while let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(cx)) {
-        // Trailers say nothing that is stored.
+        // Skip trailers, because the cache does not store them.
         if let Some(bytes) = frame?.into_data().ok().filter(|bytes| !bytes.is_empty()) {
             return Poll::Ready(Ok(bytes));
         }

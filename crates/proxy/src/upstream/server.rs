@@ -1,4 +1,4 @@
-//! One request to one server, on a second connection if the first one turns out to be closed.
+//! Sends one request to one server, and retries on a new connection if a pooled one turns out to be closed.
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ pub(super) struct OutgoingRequest {
     body: Option<UploadBody>,
     /// Whether the request is safe to retry, because it has a safe method and no body.
     pub(super) is_repeatable: bool,
-    /// The signature for a bucket. It is added to each copy that is sent, and never to `head`, which may go to another
-    /// server.
+    /// The signer for a request to an S3 bucket. Only the copy that is sent gets signed. `head` stays unsigned, because it may be sent to
+    /// another server later.
     pub(super) signature: Option<Box<RequestSignature>>,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct ServerFailure {
 impl OutgoingRequest {
     pub(super) fn new(request: Request<RequestBody>) -> Self {
         let (mut head, body) = request.into_parts();
-        // Without this field, hyper leaves out a body of unknown length for these methods.
+        // Set `Transfer-Encoding` explicitly. Otherwise hyper omits a `GET` or `HEAD` body of unknown length.
         if matches!(head.method, Method::GET | Method::HEAD)
             && !body.is_end_stream()
             && body.size_hint().exact().is_none()
@@ -154,7 +154,7 @@ impl OutgoingRequest {
             },
         };
         answer.map_err(|mut error| {
-            // The connection was closed before it took the request.
+            // If the connection closed before the request was sent, take the body back so that the request can be retried.
             if let Some(unsent) = error.take_message() {
                 self.body = Some(unsent.into_body());
             }
@@ -204,13 +204,14 @@ fn receive(
     let is_coded = head.headers.contains_key(TRANSFER_ENCODING);
     let chunks = framing::parse_transfer_encoding(&mut head.headers)?;
     if is_coded && chunks == ChunkedCoding::Unused {
-        // Only the end of the connection ends the body, and the server may be waiting for another request.
+        // This body ends only when the connection closes, but the server may be waiting for another request. Shut down the write half to
+        // make it close.
         lease.sender.shutdown_write();
     }
     let has_certain_end = incoming.is_end_stream()
         || chunks == ChunkedCoding::Used
         || incoming.size_hint().exact().is_some()
-        // A connection that ends without a notice is an error there.
+        // With TLS, truncation is detectable, because closing without `close_notify` is an error.
         || lease.address().is_encrypted();
     let mut body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
     if matches!(asked.method, Method::GET | Method::HEAD) {

@@ -1,4 +1,4 @@
-//! What the head of an origin's response says about the request, and about the origin.
+//! Classifies the status codes and rate limit headers of origin responses.
 use http::header::{RETRY_AFTER, WARNING};
 use http::{HeaderMap, HeaderName, StatusCode};
 
@@ -28,7 +28,8 @@ impl StatusClass {
     }
 }
 
-/// A response extension that marks a response from a backup origin, after another origin that may have the file has failed.
+/// A response extension that marks a response as coming from a backup origin. It is set if another origin has failed, because that origin
+/// might have had the file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FromBackup;
 

@@ -23,9 +23,9 @@ pub struct CertificatesError(#[source] rustls::Error);
 
 /// Builds the default TLS configuration for origins, which trusts the system's CA certificates or those in `SSL_CERT_FILE`.
 ///
-/// Missing CA certificates are an error only if a route without its own TLS settings has an https origin. They are optional for mirrors and
-/// routes that follow redirects. They are also optional with `encrypted_members`, where they verify cluster members whose certificate
-/// cannot be pinned.
+/// Fails if the CA certificates are missing and a route needs them: one that has an HTTPS origin and no TLS settings of its own. For
+/// mirrors and routes that follow redirects, they are optional. They are also optional if cluster members use TLS (`encrypted_members`),
+/// where they verify members whose certificate cannot be pinned.
 pub fn tls_config(
     routes: &[RouteSettings],
     encrypted_members: bool,

@@ -74,7 +74,8 @@ impl<'a> TokenLogin<'a> {
         Self { tokens, registry, scope, credentials, granted: Mutex::default() }
     }
 
-    /// A token's key in the table: a hash of its registry, server, scope and credentials.
+    /// Returns the token's cache key, a hash of the registry, server, scope and credentials. `elsewhere` is the URL of a server that must
+    /// not receive the credentials, or `None` for the origin.
     fn key(&self, elsewhere: Option<&Uri>) -> [u8; 32] {
         let server =
             elsewhere.and_then(|url| Some(format!("{}://{}", url.scheme()?, url.authority()?)));
@@ -165,7 +166,7 @@ fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
             .map(|(_, value)| value.to_unescaped())
     };
     let mut url = named("realm")?;
-    // The registry knows best, such as the full name of a repository behind an alias.
+    // Prefer the scope in the registry's challenge. For example, it has the full name of a repository that was requested by an alias.
     let scope = named("scope").or_else(|| scope.map(str::to_owned));
     for (name, value) in [("service", named("service")), ("scope", scope)] {
         let Some(value) = value else { continue };

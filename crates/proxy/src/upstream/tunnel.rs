@@ -21,7 +21,7 @@ pub(super) async fn open(
     }
     request.extend(b"\r\n");
     stream.write_all(&request).await.map_err(OriginError::unreachable)?;
-    // In TLS the client speaks first, so no byte of the server can follow the head.
+    // These reads cannot consume tunnelled data. In TLS the client speaks first, so nothing follows the proxy's response headers yet.
     let mut head = vec![0; MAX_HEAD_BYTES];
     let mut len = 0;
     loop {

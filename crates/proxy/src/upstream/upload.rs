@@ -20,7 +20,7 @@ pub(crate) fn no_body() -> RequestBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// The body of a request, or none.
+/// A request body that records its upload progress. Holds `None` if the request has no body.
 #[derive(Debug, Default)]
 pub(super) struct UploadBody(Option<Sending>);
 

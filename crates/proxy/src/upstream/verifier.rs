@@ -100,8 +100,9 @@ fn is_valid_without_issuer(
     now: UnixTime,
 ) -> Result<bool, Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    // rustls checks dates only as part of a chain, but does so before it comes to either of these errors. It has no variant for the
-    // first one.
+    // Verify against an empty root store to check the validity dates, which rustls checks only as part of a chain. It checks dates before
+    // it reports `CaUsedAsEndEntity` or `UnknownIssuer`, so either error means that they are valid. The first error has no rustls variant,
+    // hence the downcast.
     match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], now, &[])
     {
         Err(Error::InvalidCertificate(CertificateError::Other(other)))

@@ -20,15 +20,15 @@ const PREFETCH_UNITS: usize = 1024;
 /// Maximum bytes queued for the disk before new large responses must wait. Clients do not wait for disk writes, so without this
 /// backpressure the queue would keep allocating memory instead of reusing buffers.
 const MAX_BACKLOG_BYTES: u64 = 8 << 20;
-/// Maximum number of bodies queued for the disk before new responses must wait. Equals two of the cache's write batches. Each queued body
-/// holds its request and headers in memory, so thousands of small bodies would overflow the CPU caches.
+/// Maximum number of bodies queued for the disk before new responses must wait. The value is two of the cache's write batches. A byte limit
+/// alone would admit thousands of small bodies, whose requests and headers would overflow the CPU caches.
 const MAX_BACKLOG_BODIES: u64 = 512;
 
 /// Timeout for reserving memory for a response. If the disk is the bottleneck, pending writes free some memory within this time.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// After a memory reservation times out, further reservations do not wait for this long. A timeout means that downloads from slow origins
-/// hold the memory, so it will not be freed soon.
+/// For this period after a memory reservation times out, further reservations fail at once instead of waiting. A timeout means that
+/// downloads from slow origins hold the memory, so it will not be freed soon.
 const FAIL_FAST_PERIOD: Duration = Duration::from_secs(10);
 /// How long shutdown waits for responses that are not yet queued for the disk, and whose last bytes may still be arriving.
 const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
@@ -76,7 +76,8 @@ impl Level {
 
     fn subtract(&self, amount: u64) {
         let left = self.amount.fetch_sub(amount, Ordering::SeqCst) - amount;
-        // One response for each stored one, which reuses its buffers. All at once would each need new memory.
+        // Near the limit, wake one waiter per finished write, so that it reuses the freed buffers. Waking all waiters would make each
+        // allocate new memory.
         if left <= self.limit / 2 {
             self.fallen.notify_waiters();
         } else if left <= self.limit {
@@ -113,7 +114,7 @@ impl MemoryBudget {
     /// Reserves memory for storing a response of `len` bytes, or the per-response maximum if `len` is `None`. Hold the permit until the
     /// response is stored. Returns `None` if the budget is exhausted, in which case the response must not be stored.
     pub(crate) async fn reserve(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
-        // Short responses take little of the device's time, and should not wait for long ones.
+        // The byte limit applies only to long responses. Short ones take little disk time, and should not wait behind long ones.
         let is_long = len.is_none_or(|len| len >= UNIT_BYTES);
         let level = if is_long && self.backlog_bytes.is_high() {
             &self.backlog_bytes
@@ -121,7 +122,7 @@ impl MemoryBudget {
             &self.backlog_bodies
         };
         if level.is_high() && self.may_wait() {
-            // Gives up sooner than the wait for memory, because the response can still be stored then, at the cost of more memory.
+            // Wait less for the backlog than for memory. After this timeout the response can still be stored, and merely uses more memory.
             drop(Box::pin(tokio::time::timeout(self.max_wait / 4, level.wait_if_high())).await);
         }
         let units = units_for(len);
@@ -146,7 +147,7 @@ impl MemoryBudget {
 
     /// Adds a received body of `len` bytes to the disk write backlog until the guard is dropped. Shutdown waits for the backlog to drain.
     pub(crate) fn add_to_backlog(&self, len: u64) -> WriteBacklog<'_> {
-        // The earlier parts of a long body are written already.
+        // Count at most 1 MiB, because the earlier parts of a long body are already on disk.
         let bytes = len.min(1 << 20);
         self.backlog_bytes.add(bytes);
         self.backlog_bodies.add(1);

@@ -13,8 +13,8 @@ const MAX_HINTS: usize = 64 * 1024;
 pub(crate) enum UrlHint {
     /// The last response was uncacheable, so requests are not collapsed. Tracked separately for requests with and without credentials.
     HitForPass { with_credentials: bool },
-    /// The last response was an uncacheable error, so requests are not collapsed into one fetch. Ignored while another member owns the key,
-    /// because the owner may have a stale copy to serve.
+    /// The last response was an uncacheable error, so concurrent requests do not share one fetch. The hint is ignored if another cluster
+    /// member is responsible for the URL, because that member may have a stale copy to serve.
     ErrorForPass { with_credentials: bool },
     /// The origin mishandled a range chosen by the node, so clients' `Range` headers are forwarded unchanged.
     KeepRange,
@@ -30,13 +30,15 @@ pub(crate) enum UrlHint {
 }
 
 impl UrlHint {
-    /// Returns the two hints that disable request collapsing.
+    /// Returns the two hints that disable request collapsing. Requests with and without credentials have separate hints, and
+    /// `with_credentials` selects which.
     pub(crate) fn for_bypass(with_credentials: bool) -> [Self; 2] {
         [Self::HitForPass { with_credentials }, Self::ErrorForPass { with_credentials }]
     }
 }
 
-/// The recent [`UrlHint`]s, indexed by a keyed hash. A collision only causes extra origin requests or an unhonoured range.
+/// The recent [`UrlHint`]s, indexed by a keyed hash of the URL and hint. A hash collision is harmless: at worst the node sends extra origin
+/// requests or ignores a client's `Range`.
 #[derive(Debug, Default)]
 pub(crate) struct UrlHints {
     /// The hints that merely avoid wasted origin requests. Clients can flood this table, so it holds no hints needed for correctness.

@@ -1,4 +1,4 @@
-//! The table of requests to origins that are in flight, so that clients that want the same response share one.
+//! Tracks in-flight origin requests, so that clients that want the same response can share one request.
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ impl InFlight {
     }
 }
 
-/// The requests in flight, by the key of their response.
+/// The in-flight origin requests, indexed by cache key.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTable {
     flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlight>>>>,
@@ -92,7 +92,7 @@ pub(crate) enum CollapseRole {
     Leader(LeaderGuard),
     /// Another client has sent the request.
     Follower(Arc<InFlight>),
-    /// Something was purged since the client looked for a stored response, so it must look again.
+    /// A purge has happened since the client's cache lookup, so the lookup must be repeated.
     Outdated,
 }
 
@@ -142,7 +142,8 @@ impl InFlightTable {
         CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })
     }
 
-    /// Finds the newest unpurged body for `key` that is still being stored and whose response headers satisfy `fits`.
+    /// Finds the newest body for `key` that is still being written to the cache. Skips bodies that were purged, or whose response headers
+    /// `fits` rejects.
     pub(crate) fn find_arriving_body(
         &self,
         key: &str,
@@ -183,14 +184,15 @@ pub(crate) struct LeaderGuard {
 }
 
 impl LeaderGuard {
-    /// Publishes `state` to the waiting clients. A purged response becomes [`FetchState::Retry`], because those clients may have joined
-    /// after its tag was purged.
+    /// Publishes `state` to the waiting clients. If the response has been purged, publishes [`FetchState::Retry`] instead. A client may
+    /// have joined after a purge by tag, and must not receive the purged response.
     pub(crate) fn publish(&self, state: FetchState) {
         let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
         let state = if is_response && self.is_outdated() { FetchState::Retry } else { state };
         self.flight.state.send_if_modified(|known| {
             *known = state;
-            // Mostly there is none to wake. A later follower finds the state without being notified.
+            // Skip the notification if no client is waiting, which is the usual case. A client that joins later reads the current state
+            // anyway.
             self.flight.has_followers()
         });
     }
@@ -200,7 +202,8 @@ impl LeaderGuard {
         self.flight.mark.record_tags(&[head]);
     }
 
-    /// Records the tags of a revalidated response, from both its `former` and its new headers, so that purging any of them applies to it.
+    /// Records the tags of a revalidated response from both its old headers (`former`) and its new headers (`head`). A purge of any of
+    /// these tags then applies to the response.
     pub(crate) fn record_renewed_tags(&self, former: &Stored, head: &Stored) {
         self.flight.mark.record_tags(&[former, head]);
     }

@@ -24,7 +24,7 @@ const INITIAL_RANGE_REQUESTS: usize = 2;
 pub(crate) struct FillProgress {
     /// Bytes that have arrived.
     pub(crate) received: u64,
-    /// Bytes that are still wanted.
+    /// The number of bytes that the download's readers still need.
     pub(crate) left: u64,
     /// The number of origin responses whose bodies are being received.
     pub(crate) responses: usize,
@@ -37,7 +37,7 @@ pub(crate) struct ConnectionLimit {
     ceiling: usize,
     /// The limit and throughput (bytes per second) before the last increase. `None` if no increase is being evaluated.
     before: Option<(usize, f64)>,
-    /// When the current sample began, and the bytes that had arrived by then.
+    /// The start time of the current throughput measurement, and the number of bytes received by then.
     sample: Option<(Instant, u64)>,
     paused_until: Option<Instant>,
 }
@@ -60,7 +60,8 @@ impl ConnectionLimit {
         self.ceiling
     }
 
-    /// Permanently lowers the hard concurrency limit to `running`, the number of requests still in progress, but not below 1.
+    /// Permanently lowers the hard concurrency limit after the origin has throttled a request. The new limit is `running`, the number of
+    /// requests still in progress, but at least 1.
     pub(crate) fn lower_to(&mut self, running: usize) {
         self.ceiling = running.clamp(1, self.ceiling);
     }

@@ -35,7 +35,7 @@ pub(crate) struct SliceFill {
     pub(crate) transient: Option<TransientBody>,
     /// Maximum number of slices prefetched ahead of a reader. Also limits how far a reader may run ahead of the digest check.
     pub(crate) window: u64,
-    /// Maximum number of downloaded slices ahead of each reader that stay pinned against eviction.
+    /// How many downloaded slices ahead of each reader are pinned, so that they cannot be evicted before they are read.
     pub(crate) reach: u64,
     pub(crate) state: Mutex<FillState>,
     /// Notified after each change of the state.
@@ -45,7 +45,7 @@ pub(crate) struct SliceFill {
 #[derive(Debug)]
 pub(crate) struct FillState {
     pub(crate) schedule: SliceSchedule,
-    /// Each reader's request and the runtime that owns its connections, by reader ID.
+    /// The request of each reader, by reader ID, together with the Tokio runtime that owns the reader's connections.
     pub(crate) requesters: BTreeMap<u64, (Arc<ProxyRequest>, Handle)>,
     pub(crate) next_reader: u64,
     /// The slices that this download has fetched, by index. An entry is dropped once the readers have passed it.
@@ -70,7 +70,8 @@ pub(crate) struct FetchedSlice {
     pub(crate) is_settled: bool,
     /// When the slice's transfer started. `None` once the transfer has ended.
     pub(crate) began: Option<Instant>,
-    /// Notified to request the rest of a slow slice on a new connection. `None` once used.
+    /// Signals the slice's download task to fetch the remaining bytes on a new connection, because the transfer is slow. `None` once the
+    /// signal has been sent.
     pub(crate) repeat: Option<Arc<Notify>>,
 }
 
@@ -132,7 +133,8 @@ impl SliceFill {
 pub(crate) struct FillTable {
     /// The running downloads, by body ID ([`SliceLayout::number`]). Lock this before any [`SliceFill::state`].
     pub(crate) fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
-    /// The downloads about to start, by body ID, while their response heads are being stored. Each channel closes when its download starts.
+    /// The downloads that will start as soon as their response headers are stored, by body ID. Readers wait on the channel, which closes
+    /// when the download starts.
     announced: Mutex<HashMap<u64, watch::Receiver<()>>>,
     /// The number of [`SliceFill`]s with running requests.
     busy: AtomicUsize,
@@ -156,15 +158,16 @@ impl Drop for FillAnnouncement<'_> {
 }
 
 impl FillTable {
-    /// Announces that the download of body `number` is about to start. Hold the guard from before storing the head until the download
-    /// starts. Otherwise a client that finds the head would request slices that the first response already carries.
+    /// Makes readers wait for the download of the body with the ID `number`. Call this before storing the response headers, and drop the
+    /// guard once the download has started. Otherwise a client could find the headers and request slices that the origin is already
+    /// sending.
     pub(crate) fn announce(&self, number: u64) -> FillAnnouncement<'_> {
         let (open, closed) = watch::channel(());
         self.announced.lock().insert(number, closed);
         FillAnnouncement { table: self, number, _open: open }
     }
 
-    /// Returns the running download of body `number`. Waits for an announced download to start.
+    /// Returns the running download of the body with the ID `number`. If the download is about to start, waits for it.
     pub(crate) async fn find(&self, number: u64) -> Option<Arc<SliceFill>> {
         let announced = self.announced.lock().get(&number).cloned();
         if let Some(mut announced) = announced {
@@ -173,8 +176,9 @@ impl FillTable {
         self.fills.lock().get(&number).cloned()
     }
 
-    /// Whether `request` should not join the download of a body that is too large to cache and is stored only temporarily. True if that
-    /// download has no readers left, or if `request` comes from `warm`, which needs a lasting copy. False for all other bodies.
+    /// Whether `request` must not join the running download of the body that `slices` identifies. This applies only to a body that is too
+    /// large to cache, whose slices are stored temporarily. Such a download cannot be joined once its readers have left, or by a
+    /// cache-warming request, which needs a lasting copy.
     pub(crate) fn is_unjoinable_for(
         &self,
         request: &ProxyRequest,

@@ -1,10 +1,11 @@
-//! Whether a purge covers a response that is still in flight.
+//! Tracks whether a response was purged while it was still being fetched.
 use parking_lot::Mutex;
 use straightway_caching::Stored;
 
 use crate::store::tags::tags;
 
-/// Maximum number of purged tags remembered while a response's headers are pending. Beyond that, the response counts as purged.
+/// Maximum number of tag purges that a fetch remembers until its response headers reveal its own tags. After more purges, the response is
+/// assumed to be purged.
 const MAX_PURGED_TAGS: usize = 256;
 
 /// Tracks whether an in-flight response has been purged. A purged response is not stored, and later requests do not join it.

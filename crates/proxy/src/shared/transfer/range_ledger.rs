@@ -15,21 +15,23 @@ pub(crate) const MAX_SUMS_PER_CALL: usize = 2048;
 /// How long range requests are refused after corruption is found. Long enough that a client retrying an aborted response is refused, which
 /// makes it give up.
 pub(super) const REFUSAL_PERIOD: Duration = Duration::from_mins(2);
-/// After corruption, members refuse range requests until a deadline that they share. Extensions of that deadline up to this length are
-/// ignored. Otherwise network latency would push it back with every exchange.
+/// The threshold for extending the period in which a corrupt file's range requests are refused. Extensions up to this length are ignored.
+/// Cluster members tell each other the remaining time, so network latency would otherwise prolong the period with every message.
 const MIN_REFUSAL_EXTENSION: Duration = Duration::from_secs(30);
 /// A file counts as idle after this long without a range request.
 pub(super) const IDLE_AFTER: Duration = Duration::from_mins(10);
-/// The number of checksums per page, the unit of allocation.
+/// The number of block checksums that are allocated together as one page.
 pub(super) const SUMS_PER_PAGE: u8 = 64;
 /// How often a file's unchanged state is written to the journal again, so that the file does not appear idle after a restart.
 const RESAVE_AFTER: Duration = Duration::from_mins(1);
-/// Before sending a file's last byte, a member asks a quorum whether unverified bytes were sent. The replies are reused for this long.
+/// How long a member reuses the replies of a quorum. It asks the quorum before sending a file's last byte, to learn whether any member has
+/// sent unverified bytes of the file.
 ///
-/// This is shorter than the timeout of a call between members, so the replies expire before another member gives up on notifying this one.
+/// The value is shorter than the timeout for calls between members. If another member cannot notify this member of unverified bytes, the
+/// old replies expire before that call times out.
 const QUORUM_REPLY_LIFETIME: Duration = Duration::from_secs(1);
-/// Members elect the one that verifies a file by the highest bid ([`RangeLedger::claim`]). A member that is already verifying bids this
-/// value, so that it cannot be outbid.
+/// The highest possible bid ([`RangeLedger::claim`]). Cluster members bid for the job of verifying a file, and the highest bid wins. A
+/// member that is already verifying bids this value, so that it keeps the job.
 pub(crate) const VERIFYING_BID: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -48,7 +50,7 @@ pub(crate) struct RangeLedger {
     blocks: u64,
     /// The block checksums, by page number. Zero means that a block has no checksum.
     pages: BTreeMap<u64, Box<[u64; SUMS_PER_PAGE as usize]>>,
-    /// A bitmap per page of the checksums that this member has replicated to a quorum.
+    /// Marks the checksums that this member has replicated to a quorum. Maps each page number to a bitmap with one bit per checksum.
     shared: BTreeMap<u64, u64>,
     /// All blocks before this index have verified checksums.
     confirmed: u64,
@@ -74,8 +76,8 @@ pub(crate) enum LedgerStage {
 pub(crate) struct BlockSums {
     pub(crate) first: u64,
     pub(crate) sums: Vec<u64>,
-    /// Whether the checksums come from a read that matched the file's digest. If true and `first` equals the file's block count, the list
-    /// is an end marker: all members have compared the checksums.
+    /// Whether the checksums come from a read that matched the file's digest. A list with this flag whose `first` equals the file's block
+    /// count is an end marker. It means that all members have compared their checksums with the verified ones.
     pub(crate) are_right: bool,
 }
 
@@ -276,8 +278,8 @@ impl RangeLedger {
         }
     }
 
-    /// Returns the state to append to the journal, or `None` if no entry is needed. `has_sums` is true if there are unverified checksums to
-    /// save.
+    /// Returns the summary of this file's state to append to the journal, or `None` if no entry is needed. `has_sums` is true if there are
+    /// unverified checksums to save.
     pub(super) fn news_to_save(&mut self, has_sums: bool, now: Instant) -> Option<LedgerNews> {
         let (stage, has_sent_end, saved_at) = self.saved;
         let is_same = stage == self.stage && has_sent_end == self.has_sent_end;
@@ -288,7 +290,8 @@ impl RangeLedger {
         Some(self.news(now))
     }
 
-    /// Applies an entry of the journal, which was written at `then`. The checksums of a verified file are not restored.
+    /// Restores the state summary `news` and the checksums in `list` from a journal entry that was written at `then`. The checksums of a
+    /// verified file are not restored.
     pub(super) fn replay(&mut self, news: &LedgerNews, list: &BlockSums, then: Instant) {
         self.is_restored = true;
         self.merge(news, then);

@@ -92,7 +92,7 @@ impl RangeLedgers {
         self.account_for_sums(list, now);
         let Some(journal) = self.journal.get() else { return };
         let unproven = if list.are_right { &BlockSums::default() } else { list };
-        // Under the ledger's lock, so that the entries have the order of its changes.
+        // Append while holding the ledger's lock, so that the journal entries are in the same order as the changes.
         ledger.send_if_modified(|ledger| {
             if let Some(news) = ledger.news_to_save(!unproven.sums.is_empty(), now) {
                 journal.append(&(name, news, unproven));
@@ -126,8 +126,8 @@ impl LedgerTable {
         }
     }
 
-    /// Evicts per-file checksum records until the limits are met, least recently used first. Active downloads with unverified bytes go
-    /// last. A record that a response still uses stays in the table, but may lose its checksums.
+    /// Evicts ledgers (the checksums of one file each) until `max_pages` and `max_ledgers` are met. The least recently used go first, and
+    /// active downloads with unverified bytes go last. A ledger that a response still uses stays in the table, but may lose its checksums.
     fn sweep(&mut self, max_pages: usize, max_ledgers: usize, now: Instant) {
         self.ledgers
             .retain(|_, ledger| ledger.sender_count() > 1 || ledger.borrow().is_needed(now));

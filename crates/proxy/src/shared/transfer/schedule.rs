@@ -1,7 +1,8 @@
 //! Decides which slices of a body to request next, from the readers' positions, the slice states and the time. No I/O.
 //!
-//! The *stream* is the origin's first response, if that contains the whole body. It delivers consecutive slices until a range request has
-//! fetched its next slice. An origin without working ranges therefore needs no separate code path.
+//! The *stream* is the origin's first response, if that response contains the whole body. The stream delivers slices in order until range
+//! requests overtake it. If the origin does not support ranges, the stream simply delivers every slice, so that case needs no separate
+//! code.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -10,11 +11,11 @@ use tokio::time::Instant;
 
 use super::connection_limit::{ConnectionLimit, FillProgress};
 
-/// Maximum number of consecutive times that the origin may throttle a download's only running request. At this count, the download gives up
-/// on range requests.
+/// A download gives up on range requests after the origin has throttled this many in a row. A throttled request counts only if the download
+/// had no other request running.
 const MAX_REFUSALS: u32 = 3;
-/// Maximum `Retry-After` to wait for if giving up on range requests is cheap: no slice has arrived yet, or an open whole-body response will
-/// soon reach the readers.
+/// The longest `Retry-After` that a download waits for when it can cheaply give up on range requests instead. That is the case if no slice
+/// has arrived yet, or if an open whole-body response will soon deliver the slices that readers need.
 const MAX_RETRY_AFTER_IDLE: Duration = Duration::from_secs(5);
 /// Maximum `Retry-After` to wait for in the middle of a download. It is long because giving up makes each reader contact the origin itself,
 /// where it would be throttled too and fail.
@@ -48,12 +49,13 @@ pub(crate) struct ReaderInterest {
     pub(crate) first: u64,
     /// Whether the reader originally wanted the whole body.
     pub(crate) is_whole: bool,
-    /// True if the slices are downloaded without a client. The range then advances as slices complete, and is dropped at the first failure.
+    /// True if the slices are downloaded in the background, without a client. `slices` then advances as slices complete, and this entry is
+    /// removed at the first failure.
     pub(crate) is_background: bool,
 }
 
 impl ReaderInterest {
-    /// Creates the interest of a client that is about to read `slices`.
+    /// Creates the entry for a client that is about to read `slices`. `is_whole` is true if the client wants the whole body.
     pub(crate) fn new(slices: Range<u64>, is_whole: bool) -> Self {
         Self { first: slices.start, slices, is_whole, is_background: false }
     }
@@ -109,7 +111,8 @@ pub(crate) struct SliceSchedule {
     paused_until: Option<Instant>,
     refusals: u32,
     was_throttled: bool,
-    /// The end of the backoff after the first 503. Only a 503 after this time is treated as throttling.
+    /// The end of the backoff after the origin's first 503. Until then, further 503s count as the same short outage. Later ones count as
+    /// throttling.
     outage_until: Option<Instant>,
     /// Whether the origin has sent a slice.
     has_begun: bool,
@@ -214,8 +217,8 @@ impl SliceSchedule {
         self.has_news |= places(self) != before;
     }
 
-    /// Returns the `(slice index, reader ID)` pairs to request now. `most_ahead` is the concurrency limit for prefetching slices that no
-    /// client is waiting for.
+    /// Chooses the slices to request now, marks them as requested, and returns them as `(slice index, reader ID)` pairs. `most_ahead` is
+    /// the concurrency limit for prefetching slices that no client is waiting for.
     pub(crate) fn next_requests(&mut self, now: Instant, most_ahead: usize) -> Vec<(u64, u64)> {
         let is_long_pause =
             self.paused_until.is_some_and(|until| until > now + self.max_retry_after());
@@ -237,7 +240,8 @@ impl SliceSchedule {
                 continue;
             }
             if self.are_ranges_useless {
-                // A client that wants a range gets it sooner by itself than from a stream that is far away.
+                // A client that wants a range waits for the whole-body response only if that response is about to reach the slice.
+                // Otherwise its own origin request is faster.
                 let will_come =
                     next.is_some_and(|next| next <= index && (is_whole || index <= next + 1));
                 if distance == 0 && !will_come || next.is_none() {
@@ -261,8 +265,9 @@ impl SliceSchedule {
         requests
     }
 
-    /// Whether `reader` begins at `index`, the stream's next slice, and would have to wait for the rest of the previous slice. A reader
-    /// that began earlier has read that slice, even if it is not marked as complete yet.
+    /// Whether `reader` starts at slice `index` while the whole-body response is still receiving the previous slice. Such a reader would
+    /// wait for bytes that it does not need. A reader that started earlier has already read the previous slice, even if that slice is not
+    /// yet marked as complete.
     fn begins_ahead_of_stream(&self, reader: u64, index: u64) -> bool {
         self.is_stream_receiving()
             && self.interests.get(&reader).is_some_and(|interest| interest.first == index)
@@ -273,7 +278,7 @@ impl SliceSchedule {
         let Some(stream) = &self.stream else {
             return if self.has_begun { MAX_RETRY_AFTER_ACTIVE } else { MAX_RETRY_AFTER_IDLE };
         };
-        // The stream has to read up to their place first.
+        // Estimate how long the whole-body response needs to reach the furthest reader. That is the cost of giving up on range requests.
         let place =
             self.interests.values().map(|interest| interest.slices.start).max().unwrap_or(0);
         let behind = u32::try_from(place.saturating_sub(stream.next)).unwrap_or(u32::MAX);
@@ -318,7 +323,8 @@ impl SliceSchedule {
                 self.paused_until = Some(now + pause);
                 self.refusals += u32::from(running == 0);
                 if let Some(stream) = &mut self.stream {
-                    // It would take one of the few places, unless no other request gets one for long.
+                    // Stop keeping the whole-body response as a fallback, because it uses one of the few connections that the origin
+                    // allows. Keep it only if the pause blocks other requests for a long time.
                     stream.is_reserve &= pause > MAX_RETRY_AFTER_IDLE;
                 }
                 self.was_throttled = true;
@@ -326,7 +332,8 @@ impl SliceSchedule {
                 self.are_ranges_useless |= !is_retried;
                 is_retried
             }
-            // Before the first slice, the readers have not begun, and can ask the origin as their clients did.
+            // Retry only once a slice has arrived. Before that, the readers have sent nothing and can forward their clients' requests to
+            // the origin.
             SliceFailure::Unavailable
                 if self.has_begun && self.count_failure(index) <= MAX_RETRIES =>
             {
@@ -406,7 +413,8 @@ impl SliceSchedule {
         streamed.is_some_and(|streamed| self.state(streamed) == SliceState::Arriving)
     }
 
-    /// Adapts the concurrency limit to the measured throughput. `slice_len` is in bytes.
+    /// Adapts the concurrency limit to the measured throughput. `received` is the total number of bytes downloaded, and `responses` is the
+    /// number of origin responses in progress. `slice_len` is in bytes.
     pub(crate) fn observe(
         &mut self,
         now: Instant,
@@ -444,7 +452,7 @@ impl SliceSchedule {
         has_place
             && !self.are_ranges_useless
             && elapsed >= median.mul_f64(1.5).max(*median + MIN_STRAGGLER_LAG)
-            // It has less than half the usual speed.
+            // The slice is arriving at less than half the median speed.
             && share * 2.0 < elapsed.div_duration_f64(*median)
             && share < 0.9
     }

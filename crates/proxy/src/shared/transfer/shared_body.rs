@@ -11,10 +11,10 @@ use straightway_caching::Stored;
 use super::purge_mark::PurgeMark;
 use crate::store::responses::ResponseStore;
 
-/// The distance in bytes beyond which a new request is faster than waiting for an arriving body.
+/// If a reader starts more than this many bytes ahead of a running download, a separate origin request is faster than waiting.
 const FAR_AHEAD_BYTES: u64 = 16 << 20;
 
-/// The body of a response, or one slice of it, while it arrives.
+/// A response body, or one slice of it, that several clients can read while it is being downloaded into the cache.
 #[derive(Debug)]
 pub(crate) struct SharedBody {
     /// The head of the response, as it is stored.
@@ -29,7 +29,7 @@ pub(crate) struct SharedBody {
 }
 
 impl SharedBody {
-    /// A body that is being stored under `own_key`.
+    /// Creates the shared handle for a body that is being written to the cache under the key `own_key`.
     pub(crate) fn new(
         head: Arc<Stored>,
         len: Option<u64>,
@@ -110,8 +110,8 @@ impl SharedBody {
         if !self.wait_until_stored().await {
             return Ok(None);
         }
-        // Another response may have taken the place of this one since, or a 304 may have given it a newer head.
-        // The readers of a transfer are no hit, however far they fall behind.
+        // Reopen the entry and check that it is still this response. It may have been replaced, or a 304 may have updated its headers. The
+        // lookup is not counted as a hit, because the reader has merely fallen behind the download.
         let Some(entry) = self.store.uncounted().reopen(&self.own_key).await? else {
             return Ok(None);
         };

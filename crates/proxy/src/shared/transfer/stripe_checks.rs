@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::seam::RangeSeam;
 use crate::bounded_table::BoundedTable;
 
-/// The digest check state of about 1,024 recently read striped bodies (bodies spread across members). Each body has two entries, by key and
-/// by `(key, version)`. Losing an entry only causes another check.
+/// The digest check state of about 1,024 recently read striped bodies (bodies spread across members). The table has 2,048 entries, because
+/// each body is indexed both by key and by `(key, version)`. If an entry is evicted, the body is simply checked again.
 #[derive(Debug, Default)]
 pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 2048>>);
 
@@ -23,7 +23,7 @@ pub(crate) struct CheckProgress {
     pub(crate) seam: RangeSeam,
     /// The number of digest checks requested so far.
     pub(crate) asked: u64,
-    /// The number of requested digest checks that finished checks have covered.
+    /// How many of the check requests counted in `asked` have been answered. One finished check can answer several requests.
     pub(crate) answered: u64,
     /// Whether a task is running the requested checks.
     pub(crate) is_running: bool,

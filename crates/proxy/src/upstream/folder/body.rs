@@ -1,4 +1,4 @@
-//! The bytes of a file, read in pieces when they are asked for.
+//! Streams a local file as a response body, reading each chunk on demand.
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
@@ -20,13 +20,13 @@ const CHUNK_BYTES: u64 = 256 * 1024;
 pub(in super::super) struct FileBody {
     /// The number of body bytes not yet returned to the reader.
     left: u64,
-    /// The next piece, if it has been read already.
+    /// The next chunk to return, if it has already been read.
     next: Option<Bytes>,
     source: Option<Arc<FileCursor>>,
     reading: Option<JoinHandle<io::Result<Bytes>>>,
 }
 
-/// An open file, at the position of the next piece.
+/// An open file, positioned at the next chunk to read, and the version that the file had when it was opened.
 #[derive(Debug)]
 struct FileCursor {
     file: File,
@@ -50,8 +50,8 @@ impl FileBody {
 }
 
 impl FileCursor {
-    /// Reads the next chunk. The final read fails if the file has changed since it was opened, because the chunks could mix different
-    /// versions.
+    /// Reads the next chunk of the `left` bytes that remain. The final read fails if the file has changed since it was opened, because the
+    /// chunks could mix different versions.
     fn read(&self, left: u64) -> io::Result<Bytes> {
         let len = left.min(CHUNK_BYTES);
         let mut piece = Vec::with_capacity(usize::try_from(len).unwrap_or_default());

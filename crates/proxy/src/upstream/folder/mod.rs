@@ -34,7 +34,7 @@ pub(super) async fn answer(
     let path = head.uri.path().to_owned();
     let method = head.method.clone();
     let mut headers = head.headers.clone();
-    // Only the first line of these fields counts.
+    // If `Range` or `If-Range` is repeated, use only its first value.
     for name in [RANGE, IF_RANGE] {
         if let Some(first) = headers.remove(&name) {
             headers.insert(name, first);
@@ -88,7 +88,7 @@ fn respond(
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let current = Current { etag: etag.as_bytes(), last_modified_ms: ms(version.modified) };
     let (status, bytes) = match ReadPlan::of(method, headers, current, true, version.len, ms(now)) {
-        // Ranges may be ignored (RFC 9110 §14.2).
+        // Answer a request for multiple ranges with the whole file, as RFC 9110 §14.2 allows.
         ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..version.len),
         ReadPlan::Single(bytes) => (StatusCode::PARTIAL_CONTENT, bytes),
         ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),

@@ -22,7 +22,7 @@ pub(super) struct OpenedFile {
 /// Opens the file in `folder` for the request path `path`. Returns `None` if there is no such readable file, and an error if the folder
 /// cannot be read.
 pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> {
-    // First, so that a folder that is not mounted does not look like an empty one.
+    // Resolve the folder first, so that an unmounted folder causes an error instead of a 404 for every file.
     let folder = folder.canonicalize()?;
     let Some(relative) = to_relative_path(path) else { return Ok(None) };
     let found = folder.join(&relative).canonicalize().and_then(|real| {
@@ -47,12 +47,12 @@ pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> 
 
 /// Converts a request path into a relative file path. Returns `None` if the path is invalid or could escape the folder.
 fn to_relative_path(path: &str) -> Option<PathBuf> {
-    // The whole path at once, because npm asks for `/@scope%2fname`.
+    // Decode the path before splitting it at slashes, because npm requests `/@scope%2fname`.
     let path = percent_decode_str(path).decode_utf8().ok()?;
     let path = path.strip_prefix('/')?;
     let mut relative = PathBuf::new();
     for name in path.strip_suffix('/').unwrap_or(path).split('/').filter(|_| !path.is_empty()) {
-        // Not a step up or down, nor the root of another tree.
+        // Each segment must be one plain file name. This rejects `.`, `..` and anything that starts a new root.
         let mut steps = Path::new(name).components();
         match (steps.next(), steps.next()) {
             (Some(Component::Normal(step)), None) if step == name => relative.push(step),
