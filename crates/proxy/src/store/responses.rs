@@ -60,7 +60,7 @@ pub struct ResponseStore {
     pub(crate) centres: Arc<CentreFile>,
     oversized: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
-    /// When the last successful flush began. Locked during a flush, so that the requests which wait meanwhile share the next one.
+    /// When the last successful flush began. The lock is held during a flush, so that all waiting callers can share the next flush.
     pub(super) last_flush: Arc<Mutex<Option<Instant>>>,
     /// The configured maximum object size, if any. It may exceed one disk's limit, because slices spread across disks.
     limit: Option<u64>,
@@ -140,7 +140,7 @@ impl ResponseStore {
         if is_current { self.cache.open_known(known) } else { None }
     }
 
-    /// Adds an alias so that a variant is also found by its `Content-Language`, in addition to the request's `Accept-Language`.
+    /// Stores an alias so that requests for the response's `Content-Language` also find the `Vary` variant stored under `own_key`.
     async fn add_language_alias(
         &self,
         key: &str,
@@ -182,7 +182,7 @@ impl ResponseStore {
     ) -> Result<(TimedWriter, String), CacheError> {
         let key = request.key();
         let known = self.cache.open_expired(key).await?.as_ref().and_then(decode_cached);
-        // Beside variants, a response without `Vary` is one of them: it fits requests that no other one fits.
+        // If the URL has variants, a response without `Vary` becomes one too. It serves requests that match no other variant.
         let is_alone = match &known {
             Some(DecodedAttributes::Variants(_)) => false,
             Some(DecodedAttributes::Response(other, _)) => request.matches_variant(other),
@@ -297,7 +297,7 @@ impl ResponseStore {
         writer.set_attributes(attributes::encode_response(head, Some(slices)))?;
         self.commit_replacement(writer, &own_key, Some(slices)).await?;
         Box::pin(self.add_spares(request.key(), &own_key)).await;
-        // Another response may have taken the key meanwhile, and the caller's bytes must not become a slice of that one.
+        // Check that no other response has replaced this one. The caller must not write slices into another response's body.
         Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
     }
 
@@ -436,7 +436,7 @@ impl ResponseStore {
         key: &str,
         vary: &HeaderMap,
     ) -> Result<Arc<VariantList>, CacheError> {
-        // Two first variants would otherwise each make a list, and no request would find the variant of the replaced one.
+        // Lock the list, or two responses could each create one. The variant in the overwritten list would be unreachable.
         let _changing = self.list_locks.lock(key).await;
         let object = self.cache.open_expired(key).await?;
         let known = object.as_ref().and_then(decode_cached);
@@ -452,7 +452,7 @@ impl ResponseStore {
             // Sort the entry for responses without `Vary` last, because it matches every request.
             sets.sort_by_key(HeaderMap::is_empty);
             let variants = VariantList { number: known.number, sets };
-            // This fails if a purge has removed the list. A writer cannot check that, because a hidden object counts as absent.
+            // `renew` fails if the list was purged. A writer could not detect that, because it sees hidden objects as absent.
             self.cache.renew(object, variants.to_bytes(), hidden_options().ttl, Vec::new()).await?;
             return Ok(Arc::new(variants));
         }
@@ -473,7 +473,7 @@ impl ResponseStore {
         let key = &object.meta().key;
         let renewed = self.cache.renew(object, attributes, Some(ttl(head)), tags).await;
         if entry.slices.is_some() {
-            // Also after a failure, because the renewal that has won could not make one while this one was under way.
+            // Make the spare copy even after a failure. A concurrent update that won could not make it while this update ran.
             Box::pin(self.cache.add_spare(key)).await;
         }
         let Err(error) = renewed else {
