@@ -1,9 +1,10 @@
 #![doc = include_str!("../README.md")]
 //!
-//! An `async fn` or a generic function is compiled in the crate that uses it, with all that it awaits. So the large entry points return
-//! boxed futures from non-generic functions that are never inlined. They are then compiled here, which shortens the program's build.
+//! The large entry points are non-generic, are never inlined and return boxed futures, so that they are compiled in this crate. That
+//! shortens the binary's build, because an `async fn` or a generic function is compiled in the calling crate, along with everything it
+//! awaits.
 #![forbid(unsafe_code)]
-// An incremental build proves in one go that the deeply nested future of a request is `Send`.
+// Incremental builds need a higher limit, because they prove in a single pass that a request's deeply nested future is `Send`.
 #![recursion_limit = "256"]
 
 pub mod bundle;

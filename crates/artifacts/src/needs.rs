@@ -98,7 +98,7 @@ impl<'a> ModelNeeds<'a> {
     /// Adds a dependency for each of `classes` that is defined in another repository. Such a class is written `REPOSITORY--MODULE.CLASS`.
     fn add_code(&mut self, file: &str, classes: BTreeSet<&str>) {
         for (repository, _) in classes.into_iter().filter_map(|class| class.rsplit_once("--")) {
-            // Clients take the code of the model's repository from the model's revision.
+            // Code in the model's own repository is not a dependency, because clients load it from the same revision as the model.
             if !repository.is_empty() && !self.model.selects(repository) {
                 self.add(file, repository, None, "for its code");
             }
@@ -106,7 +106,7 @@ impl<'a> ModelNeeds<'a> {
     }
 
     fn add(&mut self, file: &str, repository: &str, revision: Option<&str>, purpose: &str) {
-        // One more than a command takes, so that it notices the excess.
+        // Collect one dependency more than the limit, so that the caller can tell that the limit was exceeded.
         if self.by_reference.len() > MAX_DEPENDENCIES {
             return;
         }

@@ -1,4 +1,4 @@
-//! Sizes in messages.
+//! Formats byte counts for messages.
 
 /// Formats a byte count with three significant digits and a binary unit, such as `1.50 MiB`.
 pub fn human_bytes(bytes: u64) -> String {

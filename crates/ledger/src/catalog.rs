@@ -113,7 +113,8 @@ impl Catalog {
         })
     }
 
-    /// Like [`Self::tags_at`], but without the tags of the version's signatures.
+    /// Returns the tags that currently point to the version `id` itself. Unlike [`Self::tags_at`], omits tags that point to one of its
+    /// signatures.
     pub(crate) fn version_tags_at<'a>(&'a self, id: &'a ItemId) -> impl Iterator<Item = &'a TagId> {
         self.tags_at(id).filter(move |tag| {
             self.tag_entries(tag).next().is_some_and(|entry| entry.signature.is_none())
@@ -153,7 +154,8 @@ impl Catalog {
         }
     }
 
-    /// Applies `edit` to an item. If the item loses files, records or holds, notes that in the current change's [`Effects`].
+    /// Applies `edit` to an item, and records in the current change's [`Effects`] whether the item lost any files, metadata records or
+    /// holds (eviction protections).
     pub(crate) fn reduce_item(
         &mut self,
         id: &ItemId,
@@ -199,8 +201,8 @@ impl Catalog {
         }
     }
 
-    /// Assigns [`File::generation`], the number that reveals whether a cache key was removed and added again. Uses the key's current
-    /// generation if there is one, then the value already in `file`, and otherwise derives a new value from `change`.
+    /// Sets [`File::generation`], a number that changes when a cache key is removed and added again. A key that is already in use retains
+    /// its number. Any other key gets the number in `file`, or else a new one derived from `change`.
     pub(crate) fn set_generation(&self, file: &mut File, change: ChangeId) {
         file.generation = self
             .indexes
@@ -210,7 +212,7 @@ impl Catalog {
             .or(Some(change.generation()));
     }
 
-    /// Begins or renews a lease.
+    /// Begins or renews the lease `id`, which marks files as in use by a running command, and adds `files` to it.
     pub(crate) fn extend_lease(
         &mut self,
         id: LeaseId,
@@ -246,7 +248,8 @@ impl Catalog {
         self.state.leases.insert(id, lease);
     }
 
-    /// Removes the purged files from a lease, and remembers their keys so that the command cannot commit them.
+    /// Removes the purged files from the lease of a running command. Remembers their keys, so that the command cannot add those files to
+    /// the ledger when it commits.
     pub(crate) fn purge_lease(&mut self, id: LeaseId, is_purged: impl Fn(&File) -> bool) {
         let Some(mut lease) = self.state.leases.remove(&id) else { return };
         let purged: Vec<_> = lease.files.extract_if(.., |_, file| is_purged(file)).collect();
@@ -260,8 +263,8 @@ impl Catalog {
         self.state.leases.insert(id, lease);
     }
 
-    /// Reindexes the `blobs` that a lease's remaining files still use. Files that share a blob share one index entry, so removing any of
-    /// those files removes the entry.
+    /// Restores the index entries of those `blobs` that the lease still uses. Call this after removing files from the lease. Files with the
+    /// same blob share one index entry, so removing one file drops the entry for all of them.
     fn restore_shared_blobs(&mut self, id: LeaseId, lease: &Lease, blobs: &BTreeSet<Text>) {
         if blobs.is_empty() {
             return;
@@ -281,8 +284,8 @@ impl Catalog {
         self.effects.discards.extend(lease.withheld);
     }
 
-    /// Returns whether the responses in `discard` can be deleted now. If only leases use them, defers the deletion until the last lease
-    /// ends.
+    /// Returns `true` if the responses in `discard` can be deleted now, and `false` if an item or a lease still uses them. If only leases
+    /// do, also schedules the deletion for when the last of them ends.
     fn may_discard(&mut self, discard: &Discard) -> bool {
         let (Discard::Key(key) | Discard::Stem(key)) = discard else { return true };
         let leases: Option<Vec<_>> = self.indexes.keys.users(key).map(KeyUser::lease).collect();

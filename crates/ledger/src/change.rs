@@ -22,7 +22,8 @@ pub struct Change {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stamp {
-    /// The wall-clock time of the change, in milliseconds since the Unix epoch. The duration of a new hold is measured from this time.
+    /// The wall-clock time of the change, in milliseconds since the Unix epoch. If the change keeps files for a limited time, that time
+    /// starts here.
     pub time_ms: u64,
     /// The name of the operator's token.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,7 +44,8 @@ pub struct Stamp {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Note {
-    /// The target that the operator specified. If set, a history entry is written even if no item changes.
+    /// The name, key, prefix or tag that the operator passed to the command. If set, a history entry is written even if the command changes
+    /// nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<HistoryTarget>,
     /// The cached versions that the command removes. They are listed here because the ledger does not track versions that clients merely
@@ -65,9 +67,9 @@ pub enum Action {
     /// Executes a command and ends its lease, if any. With a lease, every file that the command adds must be leased and must not have been
     /// purged since.
     Commit(Option<LeaseId>, Command),
-    /// Gives this copy of the ledger a new ID, so that its future changes cannot be confused with those of other copies. The node that
-    /// founds a cluster does this before its first change. A standalone node does it after each start, because its cache file may be a copy
-    /// or a restored backup.
+    /// Gives this copy of the ledger a new ID, so that its future changes cannot be confused with another copy's. A node branches before
+    /// its first change when it founds a cluster. A standalone node branches after each start, because its cache file may be a copy or a
+    /// restored backup.
     Branch(LedgerId),
 }
 
@@ -106,8 +108,8 @@ pub enum Command {
     Revoke(Vec<Revocation>),
     /// Ends the holds and leases that an [`ExpiryWatch`](crate::ExpiryWatch) found expired, unless they have been renewed since.
     Expire(Vec<Expiry>),
-    /// Removes versions whose files were evicted. Skips versions that are held or were added again since `as_of`. Also skips a version
-    /// imported from a local folder if it is tagged or is the model's only such version.
+    /// Removes versions whose files were evicted, unless they are protected from eviction or were added again since `as_of`. A version
+    /// imported from a local folder also stays if it is tagged, or is the model's only such import.
     Forget {
         /// The versions to drop.
         items: Vec<ItemId>,
@@ -121,21 +123,21 @@ pub enum Command {
     Merge(Box<Content>),
 }
 
-/// What a command adds to one item.
+/// The files, metadata, tags and eviction protection that a command adds to one ledger item (an artifact version or a group of paths).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addition {
-    /// The item, which may be new.
+    /// The ID of the item to add to. The item is created if it does not exist.
     pub item: ItemId,
     /// The files to add. If empty, the addition takes effect only if the item already exists or replaces another item through `takes_over`.
     pub files: Vec<File>,
-    /// The version's metadata records, one per package index. Each replaces the record stored for that index at `as_of`, so it must
-    /// [include](straightway_mirrors::record::ArtifactRecord::extend) the old record's content.
+    /// The version's metadata records, one per package index. Each record replaces the one that the command read for that index (see
+    /// `as_of` in `Command::Add`), so it must [include](straightway_mirrors::record::ArtifactRecord::extend) the old content.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Record>,
     /// The branches and tags that should point to this version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<NewTag>,
-    /// The hold to set, replacing any hold with the same owner. `None` leaves the holds unchanged.
+    /// The eviction protection (hold) to set on the item. It replaces any hold with the same owner. `None` leaves the holds unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<NewHold>,
     /// An existing item that this item replaces. Its files and holds move here, and it is removed. Used for items that were created before
@@ -157,7 +159,7 @@ pub enum Precondition {
 /// A request to protect an item from eviction, starting at the time of the change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewHold {
-    /// On whose behalf the hold is set.
+    /// The owner on whose behalf the item is protected, such as a tag or a lock file.
     pub owner: Owner,
     /// The item's name as the operator spelled it.
     pub name: Text,
@@ -180,7 +182,7 @@ pub struct NewTag {
     pub keys: BTreeSet<Text>,
 }
 
-/// Selects the holds to release.
+/// Selects which holds (an item's protections from eviction) to release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldSelector {
@@ -196,8 +198,8 @@ pub enum HoldSelector {
 pub struct Removal {
     /// Repositories to remove, with all versions that they have when the change is applied.
     pub repositories: Vec<RepositoryId>,
-    /// Items to remove, with their holds. Tags pointing to a removed model or image are removed too, so that they do not fall back to an
-    /// older version. Tags stay if the item was only partially warmed and not held.
+    /// The items to remove, even if they are protected from eviction. Tags that point to a removed model or image are removed too, so that
+    /// they do not fall back to an older version. The exception is an unprotected, partially warmed item, whose tags stay.
     pub items: Vec<ItemId>,
     /// Tags to remove without removing their version. A tag that has moved since `as_of` is left alone.
     pub tags: Vec<(RepositoryId, Text)>,
@@ -214,7 +216,7 @@ pub struct Removal {
     pub is_pruning: bool,
 }
 
-/// An expired hold or lease.
+/// An expired hold (an item's protection from eviction), or the expired lease of a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expiry {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::names::{ItemId, Text};
 use crate::state::{Discard, HistoryEntry, HistoryItem};
 
-/// The work that a ledger change requires of the caches. They must finish it before handling the next change, or a delayed removal could
-/// delete a file of a newer lease.
+/// The result of a ledger change, including the work that the caches must do. A cache must finish this work before the next change.
+/// Otherwise a late deletion could remove a file that a newer command has leased.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Effects {
@@ -21,7 +21,7 @@ pub struct Effects {
     pub has_withheld: bool,
     /// The items that the change created, edited or removed.
     pub edited: BTreeSet<ItemId>,
-    /// The items on which a hold was released. Replacing a hold does not count.
+    /// The items that lost a hold (a protection from eviction). Replacing a hold does not count.
     pub released: BTreeSet<ItemId>,
     /// The items that the ledger no longer has.
     pub ended: BTreeSet<ItemId>,

@@ -8,13 +8,15 @@ use crate::state::{Hold, HoldEnd};
 
 /// A lease ends after this time without a renewal.
 pub const LEASE_TIME: Duration = Duration::from_mins(5);
-/// Sets the grace period before an expired hold is released: `min(hold duration / GRACE_DIVISOR, MAX_GRACE)`.
+/// An expired hold (protection from eviction) is released only after a grace period of `min(hold duration / GRACE_DIVISOR, MAX_GRACE)`, in
+/// case the clock is briefly wrong.
 const GRACE_DIVISOR: u64 = 100;
 /// Maximum grace period before an expired hold is released.
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
-/// Detects expired holds and leases. It uses a monotonic clock to track how long each hold has been overdue and each lease has gone without
-/// renewal. Only the member responsible for expiry has one, and a restart resets it.
+/// Detects expired holds and leases, which both protect files from eviction. A monotonic clock measures how long each hold has been
+/// overdue, and how long each lease has gone unrenewed. Only the member responsible for expiry runs this watch, and a restart resets the
+/// timers.
 #[derive(Debug, Default)]
 pub struct ExpiryWatch {
     /// The monotonic time at which each overdue hold or lease renewal was first seen.

@@ -22,11 +22,11 @@ impl<K, V> Default for PairIndex<K, V> {
     }
 }
 
-/// Sorts once, which is several times as fast as inserting each pair.
+/// Builds the index by sorting all pairs at once, which is several times faster than inserting them one by one.
 impl<K: Ord + Send, V: Ord + Send> FromIterator<(K, V)> for PairIndex<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
         let mut pairs: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
-        // The set then only merges the runs.
+        // Sort chunks in parallel first, so that the sort in `BTreeSet::from_iter` only has to merge sorted runs.
         let run_len = (pairs.len() / SORT_CHUNKS + 1).max(MIN_SORT_CHUNK_LEN);
         parallel::map(pairs.chunks_mut(run_len).collect(), <[_]>::sort_unstable);
         Self(pairs.into_iter().collect())
@@ -105,7 +105,8 @@ impl KeyUser {
     }
 }
 
-/// One item's or lease's use of a cache key. Uses sort by reserved bytes, largest first, so the maximum is found without a scan.
+/// Records that an item or lease uses a cache key. These entries sort by reserved bytes, largest first, so a key's first entry gives its
+/// largest reservation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyUse {
     /// The bytes reserved for the key. `None` if this item or lease does not protect the key from eviction.

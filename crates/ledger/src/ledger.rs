@@ -110,7 +110,8 @@ impl Ledger {
         Ok(self.catalog.finish_change(change))
     }
 
-    /// Switches to the ledger ID `id` and ends all leases, because their commands have ended or are running against another copy.
+    /// Switches to the ledger ID `id`. Also ends all leases, because the commands that took them have either ended or are using another
+    /// copy of the ledger.
     fn branch(&mut self, id: LedgerId) {
         self.catalog.state.id = id;
         for lease in self.catalog.state.leases.keys().copied().collect::<Vec<_>>() {
@@ -241,14 +242,14 @@ impl Ledger {
         self.catalog.tag_entries(&(repository.clone(), tag.into()))
     }
 
-    /// Whether `repository` has a version imported from a folder, in which case it is never requested upstream. This holds until `rm`
-    /// removes the last such version.
+    /// Whether `repository` has a version that was imported from a local folder. Such a repository is never requested upstream, until `rm`
+    /// removes its last imported version.
     pub fn is_own_name(&self, repository: &RepositoryId) -> bool {
         self.catalog.is_own_name(repository)
     }
 
-    /// Returns the versions that have `alias` as another repository name, in recording order. Skips repositories whose name belongs to a
-    /// model imported from a folder.
+    /// Returns the versions whose repository is also known as `alias`, in the order in which they were recorded. Skips repositories that
+    /// have a version imported from a local folder.
     pub fn versions_with_alias<'a>(
         &'a self,
         alias: &RepositoryId,
@@ -278,9 +279,9 @@ impl Ledger {
         commands::find_obstacle(&self.catalog, id, as_of)
     }
 
-    /// Returns a recency sort key for each version of `repository`. The first part is when the version was added, or when a tag last moved
-    /// to it, as in a rollback. The second part breaks ties within one change: untagged versions come first, then tagged versions in
-    /// tagging order.
+    /// Returns a `(moment, tie-breaker)` key that sorts the versions of `repository` from oldest to newest. The moment is when the version
+    /// was added, or when a tag last moved to it, as in a rollback. Within one change, untagged versions sort first, then tagged versions
+    /// in tagging order.
     pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
         let mut latest = BTreeMap::new();
         for (id, item) in self.versions(repository) {

@@ -1,7 +1,7 @@
 //! The ledger tracks which artifact versions a site has, where their tags point, and who keeps them for how long.
 //!
-//! It is a state machine without I/O or a clock, so a single node and the members of a cluster run the same one. A [`Change`] has all of
-//! its effect or none, and returns the [`Effects`] that the caches must follow. The ledger does not know which bytes are present.
+//! It is a state machine without I/O or a clock, so standalone nodes and cluster members run the same code. A [`Change`] is applied
+//! atomically, and yields the [`Effects`] that the caches must carry out. The ledger does not know which files are actually cached.
 //!
 //! ```text
 //!   BeginLease --> the command stores its files, and checks their replicas --> Commit --> Effects --> the caches

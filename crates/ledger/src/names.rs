@@ -26,7 +26,7 @@ pub struct LeaseId(pub u64);
 /// A mirror's stable identifier. It does not change when the path or origin of the mirror's route changes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MirrorId {
-    /// The name of the mirror's preset.
+    /// The type of the mirror, given by its preset's name, such as `docker` or `pypi`.
     pub kind: Text,
     /// The prefix of the mirror's cache keys.
     pub root: Text,
@@ -55,7 +55,7 @@ pub enum ItemId {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Owner {
-    /// The operator named exactly this item. Setting such a hold replaces all existing holds on the item.
+    /// The operator named the exact version or path, rather than a tag. A hold with this owner replaces all existing holds on the item.
     Exact,
     /// The hold belongs to the name that the operator typed, such as a name with a tag.
     Name(Text),

@@ -1,4 +1,4 @@
-//! Spreads the work of reading a large ledger over the cores, because a node answers no client meanwhile.
+//! Runs the work of loading a large ledger on several cores, because the node serves no clients until the ledger is loaded.
 use std::num::NonZero;
 use std::{panic, thread};
 

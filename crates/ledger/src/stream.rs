@@ -21,7 +21,7 @@ const BATCH_LEN: usize = 1024;
 
 type Batch = (Vec<(ItemId, Item)>, Vec<(TagId, TagHistory)>);
 
-/// Why a stream does not yield a ledger.
+/// Why a serialized ledger cannot be loaded.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ReplayError {
@@ -78,7 +78,7 @@ impl Ledger {
 }
 
 fn write_line(stream: &mut Vec<u8>, value: &impl Serialize) {
-    // All maps of a ledger have texts or numbers as keys, so this cannot fail.
+    // Serialization cannot fail, because every map in a ledger has strings or numbers as keys.
     drop(serde_json::to_writer(&mut *stream, value));
     stream.push(b'\n');
 }

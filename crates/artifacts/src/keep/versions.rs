@@ -15,8 +15,8 @@ use crate::ledger::SiteLedger;
 #[derive(Debug)]
 pub struct KeptVersions {
     ledger: Arc<SiteLedger>,
-    /// The kept artifacts that the ledger knows only as lists of paths, keyed by lowercase repository name. These are artifacts whose
-    /// mirror is unknown, or whose mirror type does not record versions.
+    /// The IDs of kept artifacts that the ledger stores as plain lists of paths, keyed by lowercase repository name. An artifact is stored
+    /// this way if its mirror is unknown, or is of a type that does not record versions.
     named_paths: HashMap<String, Vec<ItemId>>,
     /// The keeps that have too few replicas, keyed by keep name.
     shortages: Arc<BTreeMap<String, ReplicaShortage>>,
@@ -73,7 +73,8 @@ impl KeptVersions {
             .copied()
     }
 
-    /// Lists for which owners (such as tags or lock files) `artifact` is kept, and until when. Sorted by owner.
+    /// Lists the holds on `artifact`, sorted by owner. Each hold says which owner, such as a tag or a lock file, protects the artifact from
+    /// eviction, and until when.
     pub fn hold_summaries(&self, artifact: &Artifact) -> Vec<HoldSummary> {
         let ledger = self.ledger.read();
         let items = self.items_for(&ledger, artifact);
@@ -101,7 +102,8 @@ impl KeptVersions {
             bytes: file.bytes,
             was_stored: file.stored.name || file.stored.body,
         };
-        // Only the paths tell whether the name of an image leaves out `library/`.
+        // In a prefix search, include every kept name without a `/`. Such a name may be short for `library/NAME`, which only the paths of
+        // its files can tell.
         let is_near = |kept: &ArtifactName| {
             is_same_repository(name, kept)
                 || name.is_beginning && name.kind == kept.kind && !kept.repository.contains('/')

@@ -27,7 +27,8 @@ pub(super) struct RepositoryItems {
 }
 
 impl HeldItem {
-    /// Returns the next kept ledger item in `items` after the ID `earlier`, or the first if `earlier` is `None`.
+    /// Returns the first kept item that `items` selects and whose ID is greater than `earlier`. Starts at the beginning of the ledger if
+    /// `earlier` is `None`.
     pub(super) fn next_after(
         ledger: &Ledger,
         items: &ItemSelection,

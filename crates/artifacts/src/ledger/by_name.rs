@@ -13,8 +13,8 @@ use straightway_proxy::route::place_of;
 /// Maximum number of blobs queued for removal. Blobs beyond this limit are left to normal eviction.
 const MAX_UNNAMED_BLOBS: usize = 200_000;
 
-/// The keys of blobs that belonged to removed artifacts and await deletion. Deletion is deferred because an unreachable member may still
-/// refer to a blob. Clients cannot read these blobs. A restart clears the set, leaving them to normal eviction.
+/// The keys of blobs that await deletion because their artifact was removed. Clients cannot read these blobs, but an unreachable member may
+/// still refer to them, so deletion is deferred. A restart clears the set and leaves the blobs to normal eviction.
 #[derive(Debug, Default)]
 pub(crate) struct UnnamedBlobs(Mutex<BTreeSet<String>>);
 
@@ -35,8 +35,8 @@ pub(super) struct CoveredResponse {
     pub(super) key: String,
     /// The key of the blob that the response refers to, if any.
     pub(super) blob: Option<String>,
-    /// Whether the response maps a branch or tag to a removed version. Such a response is deleted even if a remaining version keeps the
-    /// same path.
+    /// Whether the response maps a branch or tag to a removed version. If so, the response is deleted even if another kept version lists it
+    /// among its files.
     pub(super) is_pointer: bool,
 }
 
@@ -55,9 +55,11 @@ pub(super) async fn covered_responses(
     let store = responses.clone();
     let roots = discard.roots.clone();
     let of_kind = roots.iter().filter(|(_, is_of_kind)| *is_of_kind).map(|(root, _)| root.clone());
-    // Layers and packages may lie on any server.
+    // A model hub's keys all begin with the URL of its origin. Image layers and packages may come from any server, so finding them takes a
+    // scan of all keys.
     let prefixes = if kind.is_hub() { of_kind.collect() } else { vec![String::new()] };
-    // Other commits may read an unchanged file from here, and a body opens nothing without a name.
+    // When only some commits of a model are removed, leave the file bodies, because other commits may share an unchanged file. Clients
+    // cannot reach a body unless a stored URL still maps to it.
     let spares_bodies = kind.is_hub() && discard.references.is_some();
     let listing = tokio::task::spawn_blocking(move || {
         let mut found = BTreeMap::new();
@@ -100,19 +102,19 @@ pub(super) async fn covered_responses(
     Some(covered)
 }
 
-/// Parses `key` into its origin's URL prefix and the repository, version and file that it refers to. Returns `None` unless the repository
-/// matches `name`.
+/// Splits `key` into the origin's URL prefix and a `Subject` (repository, version and file). Returns `None` unless the repository matches
+/// `name`. `roots` lists the known URL prefixes, with `true` for mirrors of the same kind as `name`.
 fn subject_of<'a>(
     key: &ResponseKey<'a>,
     name: &ArtifactName,
     roots: &BTreeSet<(String, bool)>,
 ) -> Option<(&'a str, Subject)> {
     let url = key.url;
-    // The longest root that fits is the last in their order.
+    // The roots are sorted, so the last one that matches the URL is the longest match.
     let (root_len, is_elsewhere) = match roots.iter().rfind(|(root, _)| url.starts_with(root)) {
         _ if key.form == KeyForm::Blob => return None,
         Some((root, true)) => (root.len(), false),
-        // A mirror's keys for other servers always go on behind their URL.
+        // The URL is under no known origin. If a mirror fetched it from another server, the key always has a suffix after the URL.
         None if !name.kind.is_hub() && key.head != url => {
             let (path_start, _) = url.match_indices('/').nth(2)?;
             let rest = url[path_start..].strip_prefix(name.kind.base_of_others())?;
@@ -121,7 +123,8 @@ fn subject_of<'a>(
         _ => return None,
     };
     let subject = name.kind.subject(&place_of(url, root_len, is_elsewhere))?;
-    // Almost any path could be the index page of a package.
+    // On a server other than the origin, accept a package's path only if it names a version, because almost any path would parse as a
+    // package's index page.
     let is_certain = !is_elsewhere || name.kind.has_blobs() || subject.version.is_some();
     (is_certain && name.selects(&subject.repository)).then(|| (&url[..root_len], subject))
 }

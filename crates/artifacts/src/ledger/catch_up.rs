@@ -125,11 +125,12 @@ impl MemberLedger<'_> {
         self.resolve_doubt(Standing::Current).await
     }
 
-    /// If the cache may have missed purges, drops all responses that the ledger does not list, and resumes serving. Does nothing unless the
-    /// member's sync state equals `standing`. The caller must pass a state in which the ledger reflects every purge.
+    /// If the cache may have missed purges (is "in doubt"), drops all responses that the ledger does not list, and resumes serving. Acts
+    /// only if the member is still in the sync state `standing`, which must be one in which its ledger has every purge.
     async fn resolve_doubt(self, standing: Standing) -> Result<(), KeepError> {
         let responses = &self.copy.storage.responses;
-        // A member falls behind before its responses fall into doubt, so the doubt is read first.
+        // Read `doubt` before the sync state. A member that misses a purge is marked as behind before `doubt` is set, so this order cannot
+        // pair a new `doubt` with an old sync state.
         let Some(seen) = responses.doubt() else { return Ok(()) };
         let _state = self.follower.state.lock().await;
         if self.follower.standing() == standing {
@@ -165,8 +166,8 @@ impl MemberLedger<'_> {
         join_all(others.into_iter().map(ask).collect::<Vec<_>>()).await
     }
 
-    /// Appends a ledger change to the Raft log, split over several entries if needed. The last entry also carries `purge`, if given.
-    /// Returns the number of purged objects.
+    /// Appends the ledger change `json` to the Raft log, split over several entries if needed. `number` identifies the change in those
+    /// entries. The last entry also carries `purge`, if given. Returns the number of purged objects.
     pub(super) async fn propose(
         self,
         number: u64,
@@ -185,7 +186,8 @@ impl MemberLedger<'_> {
     }
 
     async fn take_step(self, legacy: &mut LegacyRecords) -> Result<(), KeepError> {
-        // The doubt begins before a snapshot is installed, so it is read before the wait for the log.
+        // Read `doubt`, the marker for missed purges, before waiting for the log. It is set before a Raft snapshot is installed, so the
+        // wait then covers that installation.
         let doubt = self.copy.storage.responses.doubt();
         self.await_log().await?;
         if legacy.is_from_other_cluster(self.cluster.cluster_id().as_deref()) {
@@ -246,7 +248,8 @@ impl MemberLedger<'_> {
             theirs = self.fetch(member).await?;
         }
         let (index, ledger) = theirs;
-        // This member must have met each change that the copy has, so that its responses are in doubt if one of them removes any.
+        // Wait until this member has seen the log entry of every change in the downloaded ledger. If one of those changes removed
+        // responses, the `doubt` read below then shows the missed purge.
         self.await_log().await?;
         let mut state = self.follower.state.lock().await;
         let mut turn = self.copy.write_turn().await;

@@ -28,7 +28,8 @@ use crate::storage::KeepStorage;
 /// Maximum number of legacy keeps deleted per acquisition of the write lock. Each deletion needs a disk flush, and blocks ledger changes
 /// meanwhile.
 const MAX_RELEASES_PER_TURN: usize = 16;
-/// Maximum number of purges whose history entries wait for another attempt after a failed write. Later ones are dropped.
+/// Maximum number of purge history entries that stay queued for a retry after a failed write. The newest entries beyond this limit are
+/// dropped.
 const MAX_UNRECORDED_PURGES: usize = 1024;
 
 #[derive(Debug)]
@@ -83,8 +84,8 @@ pub(crate) struct WriteTurn<'a> {
 }
 
 impl LedgerCopy {
-    /// Loads the ledger from the cache, finishes work that a crash interrupted, and migrates the keeps of an earlier release. Also returns
-    /// the ledger's source and those legacy keeps.
+    /// Loads the ledger from the cache, finishes work that a crash interrupted, and migrates legacy keeps, which an earlier release wrote.
+    /// Returns the ledger copy, the source that it was loaded from, and the legacy keeps.
     pub(super) async fn open(
         storage: KeepStorage,
         is_member: bool,
@@ -131,7 +132,7 @@ impl LedgerCopy {
             );
             turn.store(None).await.unwrap_or_else(|error| log_write_failure(&error));
         } else if source == LedgerSource::Store {
-            // The node can serve without these writes, and repeats them.
+            // Only log a failure of these writes. The node can serve without them, and retries them later.
             turn.writer
                 .store
                 .repair(&records)
@@ -190,7 +191,8 @@ impl LedgerCopy {
         }
     }
 
-    /// Adds a history entry on a standalone node for a purge that affected nothing in the ledger. Concurrent calls share one disk write.
+    /// Adds a purge to the ledger's history. A standalone node calls this for purges that affect no ledger item. Concurrent calls share one
+    /// disk write.
     pub(crate) async fn record_purge(&self, stamp: Stamp) -> Result<(), KeepError> {
         let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
         self.unrecorded_purges.lock().push(Change { stamp, action: Action::Commit(None, command) });
@@ -249,7 +251,8 @@ impl WriteTurn<'_> {
         let raised = self.raise_claims(&change.action);
         let mut written = self.writer.protection.write(&self.copy.storage).await;
         if raised.is_empty() {
-            // A removal must not wait for a segment that an earlier change has left.
+            // This change protects no new files, so a failed write concerns only an earlier change. Ignore the error, because it must not
+            // block a removal.
             written = Ok(());
         }
         if written.is_ok() {
@@ -291,7 +294,8 @@ impl WriteTurn<'_> {
         self.copy.read().check(&change.action)?;
         if self.copy.read().number() == 0 {
             self.apply(Change { stamp: change.stamp.clone(), action: Action::Branch(id) })?;
-            // Protected keys without a store would look like a damaged ledger. The place is that of no change.
+            // Persist the empty ledger first, because a restart would take protected keys without a ledger for damage. Index 0 means that
+            // no change has been applied.
             self.store(Some(LogPlace { index: 0, ..place }))
                 .await
                 .unwrap_or_else(|error| log_write_failure(&error));
@@ -440,7 +444,8 @@ impl WriteTurn<'_> {
                 ledger.protected_keys().map(|(stem, bytes)| (stem, claims.claim(stem, bytes)))
             });
         }
-        // The task that follows a change calls this, so only news is published.
+        // Notify only if the flag has changed. A notification wakes the task that calls this method, so notifying every time would make
+        // that task loop.
         if self.protects_any() != self.copy.protects_any() {
             self.publish(false);
         }
@@ -487,8 +492,8 @@ impl WriteTurn<'_> {
         self.protect_all().await
     }
 
-    /// Adds the files that `action` keeps or leases to the in-memory set of protected keys, with their space reservations. Returns their
-    /// key prefixes. Called before the action is persisted.
+    /// Marks the files that `action` keeps or leases as protected from eviction, and raises their space reservations, in memory only.
+    /// Returns the files' keys. Called before the action is persisted.
     fn raise_claims(&mut self, action: &Action) -> Vec<Text> {
         let files: Vec<&File> = match action {
             Action::BeginLease(phase, files) | Action::RenewLease(_, phase, files)
@@ -530,8 +535,8 @@ impl WriteTurn<'_> {
     }
 }
 
-/// Reads all durable entries ("keeps") from the cache, and rebuilds the ledger from them. The ledger's own records are replayed while the
-/// remaining entries are still being read.
+/// Reads the cache's keeps (durable entries that hold the ledger's records and the protected keys), and rebuilds the ledger. The records
+/// are replayed while the other entries are still being read.
 async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
@@ -561,7 +566,7 @@ pub(super) fn log_write_failure(error: &impl std::fmt::Display) {
 }
 
 pub(super) fn json_line(value: &impl serde::Serialize) -> Vec<u8> {
-    // All maps of a ledger have texts or numbers as keys, so this cannot fail.
+    // Serialization cannot fail, because every map in a ledger has strings or numbers as keys.
     let mut json = serde_json::to_vec(value).unwrap_or_default();
     json.push(b'\n');
     json

@@ -1,4 +1,4 @@
-//! Removes the responses from this node's cache that a change of the ledger discards.
+//! Deletes the responses that a ledger change discards from this node's cache.
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, stream};
@@ -29,7 +29,8 @@ pub(super) struct Discarder<'a> {
 impl Discarder<'_> {
     /// Deletes the responses that `discards` select. On return they are no longer served, even after a restart.
     pub(super) async fn discard_all(&self, discards: &BTreeSet<Discard>) {
-        // First, because only the names tell which blobs they have had.
+        // Resolve removals by artifact name before deleting anything, because only the stored responses record which blobs belong to the
+        // artifact.
         let mut named = Vec::new();
         for discard in discards {
             if let Discard::Named(discard) = discard
@@ -65,11 +66,11 @@ impl Discarder<'_> {
                 self.purge_under_prefix(folder, |key| !self.ledger.read().uses(key)).await;
             }
             Discard::Login(revocation) => {
-                // No copy of a replica that has begun before may bring one back.
+                // Invalidate replica transfers that are already running, so that they cannot restore a response of the revoked login.
                 self.invalidate_in_flight(&[Purge::Key(revocation.prefix.to_string())]);
                 self.purge_under_prefix(&revocation.prefix, |key| revocation.covers(key)).await;
             }
-            // No answer of a member that has yet to apply it may be used.
+            // Record the removal with the proxy, so that it rejects responses from members that have not applied the removal yet.
             Discard::Named(named) => {
                 self.invalidate_in_flight(&[Purge::Key(named.repository.clone())]);
             }
@@ -92,7 +93,7 @@ impl Discarder<'_> {
         let mut walk = self.storage.disks.walk_prefix(prefix, 0).await;
         let mut keys = Vec::new();
         while let Some(found) = walk.next().await {
-            // A response whose header cannot be read is not served either.
+            // Skip responses whose header is unreadable. They cannot be served, so they need no purge.
             let key = found.ok().map(|meta| meta.key);
             keys.extend(key.filter(|key| key.starts_with(prefix) && is_covered(key)));
         }

@@ -3,8 +3,8 @@
 //! ```text
 //!  0 kind   1 number u64   9 offset u64   17 bytes
 //! ```
-//! The number is random, and the same for all entries of one change. The JSON of a change that is too long for one entry is staged in
-//! *parts*, which count only from the last entry.
+//! The number is a random ID that all entries of one change share. If a change's JSON is too long for one entry, it is split into *parts*,
+//! which take effect only when the last entry is applied.
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes};
@@ -51,8 +51,8 @@ pub(super) fn encode_founding(number: u64) -> Bytes {
     encode(KIND_FOUNDING, number, 0, &[])
 }
 
-/// Splits a change into log entries. Returns the leading fragments, which may be committed in any order, and the final entry, which must be
-/// committed last.
+/// Splits the change `json` into log entries that share the ID `number`. Returns the leading fragments, which may be committed in any
+/// order, and the final entry, which must be committed last.
 pub(super) fn encode_change(number: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
     let (staged, last) = json.split_at(json.len().saturating_sub(PART_BYTES));
     let parts = staged

@@ -3,7 +3,8 @@ use straightway_ledger::{FileRole, Owner};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::redacted;
 
-/// Classifies a path of the keep `keep_name` as specific to that version, as shared between versions, or as a metadata document.
+/// Classifies a file of the kept version `keep_name` as specific to that version, as shared between versions, or as a metadata document.
+/// `stem` is the file's cache key, and `path` is its URL path.
 pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool) -> FileRole {
     let version = keep_name.rsplit(['@', ':']).next().filter(|_| !keep_name.starts_with('/'));
     if redacted(path) == keep_name {
@@ -17,8 +18,8 @@ pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool
     }
 }
 
-/// Returns the [`Owner`] for a keep requested as `typed`. Normalizes the name, so that all spellings of a branch or tag give the same
-/// owner.
+/// Converts `typed`, an artifact name as the user wrote it, into the [`Owner`] on whose behalf the version is kept. Normalizes the name, so
+/// that all spellings of a branch or tag give the same owner.
 pub(crate) fn tag_owner(typed: &str) -> Owner {
     let Ok(mut name) = typed.parse::<ArtifactName>() else { return Owner::Name(typed.into()) };
     if let Some(short_name) = name.kind.short_name(&name.repository) {

@@ -23,8 +23,8 @@ use super::store::LogPlace;
 use crate::cluster::{ClusterLink, RecordEntry, Standing};
 use crate::error::KeepError;
 
-/// Maximum number of changes buffered while this member waits to download the ledger from a peer. On overflow the buffer is cleared, so
-/// only a ledger that already includes the dropped changes is accepted.
+/// Maximum number of changes buffered while this member waits to download the ledger from a peer. On overflow the buffered changes are
+/// dropped, and the member must download a ledger that already includes them.
 const MAX_BUFFERED_CHANGES: usize = 1024;
 
 const WRITE_FAILED_ERROR: KeepError = KeepError::Busy(
@@ -40,7 +40,8 @@ pub(super) struct LogFollower {
     is_behind: AtomicBool,
     /// The counter that invalidates cached artifact records, shared with the [`LedgerCopy`].
     revision: ChangeCounter,
-    /// Whether this member used to keep files, but unexpectedly found no ledger in its cache at startup.
+    /// Whether the ledger was unexpectedly missing from the cache at startup, although this member used to keep files. Going on with an
+    /// empty ledger would put those files at risk.
     is_at_stake: AtomicBool,
     /// The follower's mutable state. Lock order: acquire this mutex before the ledger's write lock ([`WriteTurn`]).
     pub(super) state: tokio::sync::Mutex<FollowerState>,
@@ -65,8 +66,8 @@ pub(super) struct FollowerState {
     skipped: Vec<(u64, u64, Box<Change>)>,
     /// This member's last attempt to make its own copy the cluster's ledger.
     pub(super) founding: Option<FoundingAttempt>,
-    /// The ledger that this node had before it joined, which must still be merged into the cluster's ledger. Set while a provisional ledger
-    /// is in use.
+    /// The ledger that this node had before it joined, saved so that it can be merged into the cluster's ledger. Only set while the node
+    /// uses a temporary substitute for the cluster's ledger.
     pub(super) own_ledger: Option<Ledger>,
 }
 
@@ -124,7 +125,8 @@ impl LogFollower {
             gap: age.place.index,
             skipped: Vec::new(),
             founding: None,
-            // No other member knows what the damaged ledger of a joining node has kept.
+            // If a joining node has rebuilt its ledger after damage, save that ledger for the merge, because no other member knows which
+            // files it kept.
             own_ledger: (source == LedgerSource::Salvage && known.is_none())
                 .then(|| copy.read().clone()),
         };
@@ -219,7 +221,8 @@ impl LogFollower {
             }
             LogEntry::Founding(_) => {
                 state.widen_gap(index);
-                // Only a copy that was made from the same keeps knows all that the founder has.
+                // Another member's copy has become the cluster's ledger. This member is now behind, unless its own copy is provisional,
+                // which means that it was built from the same legacy keeps.
                 let is_alike =
                     self.standing() != Standing::Behind && copy.write_turn().await.is_provisional();
                 let standing = if is_alike { Standing::Switching } else { Standing::Behind };
@@ -255,7 +258,7 @@ impl LogFollower {
         state.age.place.index = index;
         state.own_ledger = None;
         self.is_at_stake.store(false, Ordering::Release);
-        // A blank ledger needs no store, unless it has to replace keeps.
+        // A ledger that has never changed need not be persisted, unless the cache holds older keeps that it must replace.
         state.age.is_blank =
             copy.read().number() == 0 && copy.storage.disks.keep_names().is_empty();
         if !state.age.is_blank {
@@ -317,8 +320,8 @@ impl LogFollower {
 }
 
 impl FollowerState {
-    /// Returns the local ledger content to merge into the cluster's ledger. While a provisional ledger is in use, returns the content of
-    /// the ledger that it replaced, if any.
+    /// Returns the local ledger content to merge into the cluster's ledger. If the current ledger is only a temporary substitute
+    /// (provisional), returns the content of the node's original ledger, if there was one.
     pub(super) fn content_to_merge(
         &self,
         turn: &WriteTurn<'_>,

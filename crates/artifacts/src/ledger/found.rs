@@ -13,11 +13,11 @@ use super::protection::EvictionProtection;
 use super::store::{StoredRecords, UnreadableLedger};
 use crate::placement::StemClaim;
 
-/// The name of the placeholder keep that is created when both stored copies of the ledger are damaged. It protects all keys that the cache
-/// protected before.
+/// The name of the placeholder keep (an entry that protects files from eviction) that is created when both stored copies of the ledger are
+/// damaged. It covers every key that was protected before the damage.
 pub const DAMAGED_LEDGER: &str = "damaged-ledger";
-/// A sentinel key in the keep [`DAMAGED_LEDGER`]. It means that the lost ledger may have listed models imported from local folders. No
-/// response has this key.
+/// A sentinel key that is added to the placeholder [`DAMAGED_LEDGER`] if the lost ledger may have listed "own names", that is, models
+/// imported from local folders. No response has this key.
 const LOST_OWN_NAMES: &str = "\u{1}own-names";
 
 #[derive(Debug, Default)]

@@ -49,7 +49,8 @@ pub(super) fn log_entry(entry: &HistoryEntry) {
     );
 }
 
-/// Redacts the secrets in a key's URL. Preserves the userinfo part, because in a key it holds the origin address that identifies the route.
+/// Redacts the secrets in a cache key's URL. Leaves the part before `@` intact, because in a key it holds the route's origin address, not
+/// credentials.
 fn without_secrets(key: &str) -> Text {
     match key.split_once("://") {
         Some((scheme, rest)) => format!("{scheme}://{}", redacted(rest)).into(),

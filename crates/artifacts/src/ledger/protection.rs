@@ -71,7 +71,7 @@ impl EvictionProtection {
                 Some(stem) => (Text::from(stem), StemClaim::Elsewhere),
                 None => (Text::from(&**stem), StemClaim::Here(*bytes)),
             };
-            // A crash may have left it in two segments.
+            // A crash may have left the same key in two segments. Use the first occurrence, and rewrite this segment without the duplicate.
             if let Entry::Vacant(place) = self.stems.entry(stem.clone()) {
                 place.insert(ProtectedStem { segment: number, claim });
                 segment.push(stem);
@@ -164,7 +164,7 @@ impl EvictionProtection {
             };
             match written {
                 Ok(()) => drop(self.unwritten.remove(&number)),
-                // Another segment may still give up stems.
+                // This segment exceeds the cache's limit for kept data. Write the remaining segments anyway, because they may release keys.
                 Err(CacheError::KeepOverLimit { .. }) => outcome = written,
                 Err(error) => return Err(error),
             }
@@ -179,7 +179,7 @@ impl EvictionProtection {
         };
         let stems: Vec<_> =
             segment.iter().filter_map(|stem| self.stems.get_key_value(stem)).map(stem_of).collect();
-        // The disks of a set compare their keeps by the notes.
+        // Store a digest of the keys as the entry's `note`, because the cache compares notes to tell whether its disks hold the same entry.
         let digest = stems
             .iter()
             .fold(Sha256::new(), |hasher, stem| hasher.chain_update(&stem.stem).chain_update([0]));

@@ -171,7 +171,7 @@ impl SiteLedger {
                 let began = Instant::now();
                 standing.mark_unchanged();
                 self.catch_up().await;
-                // With very many keeps, an attempt takes long.
+                // Pause in proportion to the attempt's duration, because an attempt is slow when there are very many keeps.
                 let rested = Instant::now() + (began.elapsed() * 4).min(UPKEEP_INTERVAL);
                 drop(timeout_at(next_check(CHECK_INTERVAL).max(rested), standing.changed()).await);
             }
@@ -319,8 +319,8 @@ impl SiteLedger {
         Ok(())
     }
 
-    /// Whether all other reachable members have an up-to-date ledger. Background changes wait for this, because a member that is still
-    /// downloading the ledger would miss them, and delay its clients until it has caught up.
+    /// Whether all other reachable members have an up-to-date ledger. Background changes are postponed until then. A member that is still
+    /// downloading the ledger would miss such a change, and its clients would have to wait while it catches up.
     pub(crate) async fn are_peers_current(&self) -> bool {
         let Some(member) = self.member() else { return true };
         let is_waiting = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
@@ -479,8 +479,8 @@ impl SiteLedger {
         self.copy.may_have_own_names() || self.is_behind()
     }
 
-    /// Whether `repository` is a model imported from a local folder, at a mirror for which `counts` returns `true`. Also returns `true` if
-    /// the ledger is out of date or damaged and cannot tell.
+    /// Whether `repository` may be a model imported from a local folder. Only considers the mirrors that pass the filter `counts`. Errs
+    /// towards `true` if the ledger is out of date or damaged.
     pub(crate) async fn may_be_own_name(
         &self,
         repository: &str,
@@ -545,7 +545,8 @@ async fn recover_standalone(copy: &LedgerCopy) -> Result<(), KeepError> {
     if let Some(seen) = responses.doubt() {
         let spared = spared::all_files_of(&copy.read());
         responses.sort_out(spared).await?;
-        // A member that runs without its cluster has yet to learn what that has purged.
+        // Clear the marker for missed purges only if the cache is not a cluster member's. A member that runs standalone still has to learn
+        // what its cluster has purged.
         if turn.stored_log_position().is_none() && !turn.is_provisional() {
             responses.end_doubt(seen).await;
         }

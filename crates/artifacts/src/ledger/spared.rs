@@ -14,12 +14,14 @@ use super::legacy::UNTAGGED_GENERATION;
 /// Builds a predicate for the responses that a disk or member may retain after being offline. It accepts the files that were not purged
 /// between the `earlier` ledger and the `present` one.
 pub(super) fn unpurged_between(earlier: &Ledger, present: &Ledger) -> SpareTest {
-    // No generation tells what was purged then, and the cache may have the only copy.
+    // A ledger that was rebuilt after damage has no generation numbers to show which files were purged. Retain all files, because the cache
+    // may have the only copy.
     if is_salvaged(earlier) || is_salvaged(present) {
         return all_files_of(present);
     }
     let generations: HashSet<_> = files(earlier).map(|file| (&file.key, file.generation)).collect();
-    // By stem, the tags whose purges would have changed the ledger. `None`: it stays whatever its tags are.
+    // Maps each retained key to the purge tags that the ledger knows for it. A response with any other tag may have been purged unnoticed,
+    // so it is dropped. `None` retains a response whatever its tags are.
     let mut stems = HashMap::<Text, Option<BTreeSet<Text>>>::new();
     for file in files(present) {
         stems.extend(file.blob.clone().map(|blob| (blob, None)));
@@ -58,7 +60,8 @@ pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
         keeps.iter().cloned().for_each(|keep| found.add(keep));
         found
     });
-    // The node does not start with a ledger that it cannot read.
+    // If a newer release wrote either ledger, retain everything. That is safe, because the node refuses to start with a ledger that it
+    // cannot read.
     let Some((before, now)) = earlier.rebuild_ledger().zip(present.rebuild_ledger()) else {
         return Arc::new(|_, _| true);
     };
@@ -66,7 +69,8 @@ pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     if !present.records.is_provisional() {
         return is_spared;
     }
-    // The keeps of the earlier release are as they were at the upgrade. Only the protected keys have followed the cluster since.
+    // Also require the key to be protected still. The present ledger was rebuilt from legacy keeps, which are frozen at the upgrade, so
+    // only the protected keys reflect the cluster's later changes.
     let protected: HashSet<Text> =
         present.protection.claims().map(|(stem, _)| stem.clone()).collect();
     Arc::new(move |key, tags| {

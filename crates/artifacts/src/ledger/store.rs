@@ -18,8 +18,8 @@ const FORMAT: u32 = 2;
 /// The name prefix of the durable cache entries that store the ledger. Operators cannot create such names.
 const PREFIX: &str = "\u{1}ledger/";
 const HEAD_RECORD: &str = "head";
-/// The name of a marker record that shows that a ledger existed, even if the ledger itself is lost. Ordinary changes do not rewrite it. Its
-/// content says whether any models were imported from local folders.
+/// The name of the marker record, which proves that a ledger existed even if the ledger itself is lost. The marker's content says whether
+/// any models were imported from local folders. Ordinary ledger changes do not rewrite the marker.
 const MARKER_RECORD: &str = "mark";
 const HAS_OWN_NAMES: &[u8] = b"own names";
 /// The marker value which says that no ledger is stored because the cluster has not created one yet. It distinguishes that state from a
@@ -30,7 +30,7 @@ const COPY_SUFFIXES: [&str; 2] = ["/a", "/b"];
 /// to separate records.
 const MAX_TAIL_BYTES: usize = 32 << 10;
 const PIECE_BYTES: usize = 4 << 20;
-/// Sets the compaction threshold: a new snapshot is written once `change_bytes > snapshot_bytes / COMPACTION_DIVISOR + SLACK_BYTES`. Per
+/// A new snapshot is written once `change_bytes > snapshot_bytes / COMPACTION_DIVISOR + SLACK_BYTES`. The threshold is low because, per
 /// byte, changes take several times longer to load at startup than a snapshot.
 const COMPACTION_DIVISOR: u64 = 8;
 const SLACK_BYTES: u64 = 64 << 10;
@@ -259,7 +259,8 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Durably appends serialized changes. After an error, it is unknown whether they are on disk, until the next write succeeds.
+    /// Durably appends the serialized changes in `json`. `place` is their Raft log position, and `is_finished` says that the responses they
+    /// discard are already deleted. After an error, the changes may or may not be on disk until the next write succeeds.
     pub(super) async fn append(
         &mut self,
         json: &[u8],
@@ -340,8 +341,8 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Whether compaction would save enough space, given the ledger's current `size`. The threshold is higher with `has_lease`, because the
-    /// running command would soon outdate the snapshot.
+    /// Whether compaction would save enough space. `size` is the ledger's current `stored_size()`. The threshold is higher while a command
+    /// is running (`has_lease`), because its changes would soon outdate the new snapshot.
     pub(super) fn should_compact(&self, size: usize, has_lease: bool) -> bool {
         let bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
         let snapshot_bytes = |size: usize| self.head.unit_bytes * (size as u64 + 1);
@@ -364,8 +365,8 @@ impl LedgerStore {
         self.write_head(head).await.map(|()| next)
     }
 
-    /// Finishes a compaction by replacing all records that precede the run `cut` with `snapshot`. If the whole ledger was rewritten in the
-    /// meantime, deletes `snapshot` instead.
+    /// Finishes a compaction by replacing all records before `cut`, the run that `begin_compaction` returned, with `snapshot`. If the whole
+    /// ledger was rewritten in the meantime, `snapshot` is obsolete and is deleted instead.
     pub(super) async fn finish_compaction(
         &mut self,
         snapshot: PieceRun,
@@ -400,7 +401,8 @@ impl LedgerStore {
         let [first, second] = copy_names(HEAD_RECORD);
         let note = head.encode();
         if let Err(error) = put(&self.storage, first, note.clone()).await {
-            // The write may still arrive, so the pieces that it lists must not be written again.
+            // The failed write may still reach the disk. Start a new run, so that later writes do not overwrite the pieces that the failed
+            // head lists.
             if head.runs != self.head.runs {
                 self.head.runs.push(PieceRun::new());
             }

@@ -12,8 +12,8 @@ pub(crate) struct WheelGap {
     package: String,
     machines: String,
     has_source: bool,
-    /// The glibc-only `--platform` values to suggest in the warning. `Some` only if just musl wheels are missing and the user did not
-    /// request musl explicitly.
+    /// The `--platform` values, such as `linux/amd64/glibc`, that the warning suggests in order to exclude musl. `None` if other wheels
+    /// than musl ones are missing, or if the user asked for musl explicitly.
     glibc_platforms: Option<Vec<String>>,
 }
 
@@ -45,8 +45,8 @@ impl LockedPackage {
 }
 
 impl WheelGap {
-    /// Formats one warning per package with missing wheels. Wheels missing only for musl are common, so they share a single warning unless
-    /// `--platform` asks for musl.
+    /// Formats one warning for each package with missing wheels. Packages that lack only musl wheels are common, so they share a single
+    /// warning, unless `--platform` asks for musl.
     pub(crate) fn warnings(gaps: &[Self]) -> Vec<String> {
         let mut warnings = Vec::new();
         let mut on_musl = BTreeMap::<_, BTreeSet<_>>::new();

@@ -4,7 +4,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Architecture names as `(OCI name, npm name, wheel tag names)`. The first wheel tag name is the name that Linux reports.
+/// The names of each CPU architecture, as `(OCI name, npm name, names in Python wheel tags)`. The first wheel name is also the machine name
+/// that Linux reports.
 const ARCHITECTURES: [(&str, &str, &[&str]); 8] = [
     ("amd64", "x64", &["x86_64", "amd64", "universal2", "universal", "intel"]),
     ("arm64", "arm64", &["aarch64", "arm64", "universal2"]),

@@ -1,6 +1,7 @@
 //! Evaluates Python's environment markers (PEP 508) for a machine of which only some variables are known.
 //!
-//! Markers have no negation of expressions, so taking an undecided comparison as true never drops a package that some machine needs.
+//! A comparison that cannot be evaluated counts as true. Markers cannot negate an expression, so this never drops a package that a machine
+//! needs.
 use pep440_rs::{Version, VersionSpecifier};
 
 use super::machine::Machine;

@@ -1,7 +1,7 @@
-//! Reads lock files, and chooses the files of their packages that some machines need. It resolves nothing and does no I/O.
+//! Parses lock files, and selects the package files that the target machines need. It resolves no dependencies and does no I/O.
 //!
-//! A condition that the description of a [`Machine`] does not decide counts as met, because a surplus file only takes space, whereas a
-//! missing one fails an installation at a site that cannot fetch it.
+//! A condition that cannot be evaluated for a [`Machine`] counts as met. An extra file only takes space, but a missing file breaks the
+//! installation at a site that cannot download it.
 mod file;
 mod gaps;
 mod machine;

@@ -38,7 +38,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             ("packages", [path]) => {
                 has_table = true;
                 let folder = take(&mut folder);
-                // The other folders are those of the project and its workspaces.
+                // Only folders under `node_modules` are dependencies. The rest belong to the project and its workspaces.
                 if let Some((_, name)) = format!("/{path}").rsplit_once("/node_modules/") {
                     if folder.needs_no_download || !folder.entry.version.is_empty() {
                         optional.add_entry(path, &folder.entry, machines)?;
@@ -91,7 +91,8 @@ impl Folder {
 
     fn add_to(self, lock: &mut Lock, name: &str, machines: &[Machine]) -> Result<(), String> {
         let Self { mut entry, needs_no_download, is_bundled, is_optional } = self;
-        // The project's bundled dependencies have this mark too, but are downloaded.
+        // A bundled package ships inside its parent's tarball only if it has no URL or hash of its own. The project's own bundled
+        // dependencies are also marked as bundled, but must be downloaded.
         let is_in_parent = is_bundled && entry.resolved.is_empty() && entry.integrity.is_empty();
         // npm leaves an entry without a version for an optional package that it could not get.
         let is_stub = is_optional && entry.version.is_empty();

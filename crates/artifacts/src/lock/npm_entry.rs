@@ -43,8 +43,8 @@ impl NpmEntry {
         machine.supports_npm_package(&self.os, &self.cpu, &self.libc)
     }
 
-    /// Adds this package to `lock` for the `machines` that it supports. With `is_required`, adds it for all machines, because the package
-    /// manager downloads it regardless.
+    /// Adds this package to `lock` for the `machines` that it supports. If `is_required` is set, the package manager downloads it even on
+    /// unsupported platforms, so it is added for all machines.
     pub(super) fn add_to(
         &self,
         lock: &mut Lock,

@@ -45,8 +45,8 @@ pub struct LockedPackage {
     /// The URLs of the package's indexes in order of preference, without credentials. An empty string means the client's default index.
     #[serde(skip)]
     pub(crate) indexes: Vec<String>,
-    /// A digest that identifies the package's lock file, computed from all its pinned versions. `--keep` records it, so that each lock
-    /// file's packages can be released separately.
+    /// Identifies the lock file that lists this package, by a digest of all its pinned versions. `--keep` records the digest, so that
+    /// eviction protection can be ended for one lock file at a time.
     #[serde(default)]
     pub(crate) lock: String,
 }
@@ -120,7 +120,7 @@ impl Lock {
         for machine in std::mem::take(&mut package.machines) {
             let names = package.files_for(&machine, all.keys().map(String::as_str));
             if names.is_empty() {
-                // It may belong to an extra that is only installed elsewhere.
+                // Warn instead of failing, because the package may belong to an extra that is only installed on other platforms.
                 self.warn(format!(
                     "{} is left out for {machine}, because the lock has no file for that",
                     package.name
@@ -213,7 +213,8 @@ impl LockedPackage {
         for machine in &self.machines {
             let [usable, changed] = [&right, &wrong]
                 .map(|files| self.files_for(machine, files.iter().map(|(name, _)| *name)));
-            // pip passes over a file that its hashes do not list, but a file that the lock names has no substitute.
+            // A hash mismatch is an error only if the machine has no other usable file, or if the lock file lists this file by name. In
+            // other cases pip just skips the file.
             let is_fault =
                 |name: &&str| usable.is_empty() || !self.files.is_empty() && !usable.contains(name);
             if let Some(name) = changed.into_iter().find(is_fault) {
@@ -270,8 +271,8 @@ impl LockedPackage {
         self.files.get(file).unwrap_or(&self.hashes)
     }
 
-    /// Whether an offered file may match the lock file. Returns `false` only if the lock file has hashes in the algorithm of the file's
-    /// digest, and none equals that digest.
+    /// Whether the offered file's digest is consistent with the lock file. Returns `true` if the digest matches, is unknown, or cannot be
+    /// compared because the lock file has no hash of the same algorithm.
     fn may_match(&self, (name, digest): OfferedFile<'_>) -> bool {
         let (Some(digest), hashes) = (digest.map(ToString::to_string), self.hashes_of(name)) else {
             return true;
@@ -281,7 +282,7 @@ impl LockedPackage {
     }
 
     /// Selects the files that `machine` needs. All compatible wheels are included, because the installer's choice cannot be predicted.
-    /// Source archives are added if one of the machine's C libraries has no wheel.
+    /// Source archives are added if no wheel fits a C library (glibc or musl) that the machine may use.
     pub(super) fn files_for<'a>(
         &self,
         machine: &Machine,

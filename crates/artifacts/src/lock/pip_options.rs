@@ -47,7 +47,8 @@ pub(super) fn expand_option(typed: &str) -> Result<&str, String> {
     }
 }
 
-/// The values of `--no-binary` and `--only-binary`. A later value overrides an earlier one, and a name overrides `:all:`.
+/// The packages named by pip's `--no-binary` (`sources`) and `--only-binary` (`wheels`). A later option overrides an earlier one, and a
+/// package name overrides `:all:`.
 #[derive(Default)]
 pub(super) struct FormatControl {
     sources: HashSet<String>,

@@ -1,4 +1,4 @@
-//! Reads `pnpm-lock.yaml`. It may begin with a further document, which locks pnpm itself and its plugins.
+//! Reads `pnpm-lock.yaml`. The file may begin with an extra YAML document that locks pnpm itself and its plugins.
 use std::collections::BTreeMap;
 use std::mem::take;
 
@@ -21,7 +21,8 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut package = Package::default();
     let mut has_snapshots = false;
     let mut lacks_snapshots = false;
-    // pnpm installs a package for another platform unless it is optional. From version 7 on, only the later `snapshots` say so.
+    // pnpm installs even a package for another platform, unless it is optional. From lock file version 7 on, the `optional` flag is in the
+    // later `snapshots` section, so set such packages aside until then.
     let mut for_other_platforms = BTreeMap::new();
     walk_yaml(text, &mut |keys, value| {
         let Some((section, keys)) = keys.split_first() else { return Ok(()) };
@@ -81,7 +82,7 @@ impl Package {
         self.has_resolution = true;
         match field {
             "integrity" => self.entry.set(field, value),
-            // A tarball without a scheme is a path in the registry.
+            // Use `tarball` only if it is a full URL. A value without a scheme is just a path within the registry.
             "tarball" if value.contains(':') => self.entry.set("resolved", value),
             "type" => value.clone_into(&mut self.source),
             _ => {}

@@ -1,4 +1,5 @@
-//! Reads `poetry.lock`. Version 1 lists all files at its end. Packages have markers from version 2.1 on.
+//! Reads `poetry.lock`. Format version 1 lists the files of all packages at the end. From version 2.1 on, packages have environment
+//! markers.
 use std::collections::BTreeMap;
 
 use pep440_rs::Version;
@@ -73,7 +74,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             "lock-version {version:.20} of Poetry is not read; convert it with `poetry export`"
         ));
     }
-    // All versions of a name share one list.
+    // `metadata.files` has one list for all versions of a package, so group the files by the version in their names.
     let mut listed = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
     for (name, files) in metadata.files {
         let versions = listed.entry(normalize_name(&name)).or_default();
@@ -129,7 +130,7 @@ impl Package {
         };
         match &self.markers {
             Some(Markers::ForAll(marker)) => holds(marker),
-            // A group without a marker always needs it.
+            // Evaluate the markers only if every dependency group has one. A group without a marker needs the package on every machine.
             Some(Markers::ByGroup(markers))
                 if self.groups.iter().all(|group| markers.contains_key(group)) =>
             {

@@ -76,7 +76,7 @@ impl Package {
                 .iter()
                 .map(|(algorithm, hex)| format!("{algorithm}:{hex}"))
                 .collect();
-            // The strongest algorithm is the last one by name.
+            // The hashes are sorted by algorithm name (`sha1`, `sha256`, `sha512`), so the last one is the strongest.
             let strongest = lock.supported_hashes(&package.name, &stated)?.pop();
             package.files.insert(archive.file_name(), Vec::from_iter(strongest));
         }

@@ -24,7 +24,7 @@ pub(super) fn read(
         ..RequirementsReader::default()
     };
     reader.read_file(path, text, load)?;
-    // An option holds for all files, wherever it stands.
+    // Apply the index and format options last, because they affect the packages of all files, wherever they appear.
     let RequirementsReader { mut lock, index, mut extra_indexes, formats, .. } = reader;
     extra_indexes.push(index);
     let index_bytes: usize = extra_indexes.iter().map(|url| size_of::<String>() + url.len()).sum();
@@ -73,7 +73,7 @@ impl RequirementsReader<'_> {
             let known = self.files.len();
             self.read_line(path, &place, &line)
                 .map_err(|why| format_parse_error(path, text, format!("line {number}: {why}")))?;
-            // An included file is read in its place, because the order of options matters.
+            // Read a file included with `-r` before the next line, because the order of options matters.
             let included = self.files[known..].to_vec();
             for path in included {
                 self.read_file(&path, &normalize_newlines(&load(&path)?), load)?;
@@ -113,7 +113,7 @@ impl RequirementsReader<'_> {
                 "-f" | "--find-links" => self.lock.warn(format!(
                     "{place}: --find-links is ignored, so all packages must be in an index"
                 ))?,
-                // The others do not change which files exact versions need.
+                // Ignore the remaining options, which do not affect the files that a pinned version needs.
                 _ => {}
             }
         }
@@ -164,8 +164,8 @@ impl RequirementsReader<'_> {
         Ok(())
     }
 
-    /// Handles a requirement given as a URL or path, which is skipped with a warning. A path inside the project needs no warning, because
-    /// it ships with the project.
+    /// Skips a requirement whose `source` is a URL or a path, with a warning that names it as `what`. A path inside the project gets no
+    /// warning, because it ships with the project.
     fn skip_direct_reference(&mut self, what: &str, source: &str) -> Result<(), String> {
         if source.starts_with(['/', '\\'])
             || source.starts_with("..")

@@ -4,7 +4,7 @@ use std::fmt;
 use granit_parser::{Event, Parser};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// Maximum number of anchors in a file, because the parser of YAML remembers the name of each.
+/// Maximum number of YAML anchors in a file. This bounds memory use, because the parser stores every anchor's name.
 const MAX_ANCHORS: usize = 100_000;
 
 /// A callback invoked after each parsed value, with the value's key path and text. List items share the list's key path. The text is empty

@@ -99,7 +99,7 @@ pub(super) fn detect_unsupported(text: &str) -> Option<(&'static str, &'static s
     Some((name, GIVE_LOCK_ADVICE))
 }
 
-/// Whether a text is an object in JSON, perhaps after comments.
+/// Whether `text` starts with a JSON object, ignoring leading comments.
 pub(super) fn is_json(text: &str) -> bool {
     let mut lines = content_lines(text);
     lines

@@ -1,4 +1,5 @@
-//! Reads `uv.lock`. Its markers are on the dependencies, so a machine needs the packages that it can reach from the project.
+//! Reads `uv.lock`. Environment markers are attached to dependency edges, so a machine needs the packages that are reachable from the
+//! project along matching edges.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::Deserialize;

@@ -39,7 +39,7 @@ pub(super) fn read_classic(text: &str, machines: &[Machine]) -> Result<Lock, Str
 /// Completes a Yarn 1 entry from `patterns`, the entry's header line. Returns `None` for a local directory.
 fn classic_entry(patterns: &str, mut entry: NpmEntry) -> Option<NpmEntry> {
     let patterns = patterns.split(',').map(|pattern| split_name(unquote(pattern), &['@']));
-    // Only a pattern with `npm:` is sure to have the package's real name.
+    // Prefer an alias pattern such as `alias@npm:real@^1`, because only that form is sure to contain the package's real name.
     let (name, range) = patterns.min_by_key(|(_, range)| !range.starts_with("npm:"))?;
     let is_path =
         ["file:", "link:", "workspace:", ".", "/"].iter().any(|start| range.starts_with(start));
@@ -76,7 +76,7 @@ pub(super) fn read_berry(text: &str, machines: &[Machine]) -> Result<Lock, Strin
                     let (name, _) = split_name(key, &['@']);
                     return Err(format!("`{name:.200}` has no resolution; make the lock again"));
                 }
-                // Yarn writes a checksum if it downloads the package on every platform, whatever its conditions are.
+                // A checksum means that Yarn downloads the package on every platform, regardless of the package's `conditions`.
                 let is_required = take(&mut has_checksum);
                 if let Some(entry) = berry_entry(&take(&mut resolution), take(&mut entry)) {
                     entry.add_to(&mut lock, machines, is_required)?;

@@ -6,7 +6,7 @@ use straightway_ledger::Text;
 
 use super::plan::{MAX_SMALL_BYTES, Placement};
 
-/// Whether this node's cache protects a kept stem (key prefix) from eviction, and how much space it reserves.
+/// Whether this node's cache protects the responses of a kept file from eviction, and how much space it reserves for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StemClaim {
     /// This cache protects the responses from eviction, and reserves this many bytes for them.
@@ -93,7 +93,8 @@ impl MemberClaims {
     /// under that prefix.
     pub(crate) fn claim(&self, stem: &str, bytes: u64) -> StemClaim {
         let Some(member) = self.member else { return StemClaim::Here(bytes) };
-        // The member that a client asks judges a withdrawal by its own copies of documents and names.
+        // Protect small responses and metadata documents on every member. The member that receives a request needs its own copies of them
+        // to decide whether the origin has withdrawn a file.
         let is_document =
             || self.placement.stems.get(stem).is_some_and(|placed| placed.is_document);
         if bytes > MAX_SMALL_BYTES && self.released.contains(stem) && !is_document() {

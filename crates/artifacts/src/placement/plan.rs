@@ -12,7 +12,8 @@ use straightway_ledger::{File, FileRole, LeasePhase, Ledger, Text};
 
 use crate::cluster::KeepCapacity;
 
-/// The size of the extents in which large files are distributed over voters. Equal to the usual slice length.
+/// The size of the byte ranges (extents) into which a large file is split for distribution over the voters. Equal to the usual length of a
+/// cached slice.
 const EXTENT_BYTES: u64 = 8 << 20;
 /// Maximum size of a file that is assigned to voters whole, instead of being split into extents.
 pub(crate) const MAX_UNSPLIT_BYTES: u64 = 4 * EXTENT_BYTES;
@@ -39,8 +40,8 @@ pub(crate) struct Voter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum VoterPresence {
     Answering,
-    /// The voter is unreachable. Other voters store substitute replicas only for files with less than a majority of their replicas
-    /// reachable.
+    /// The voter is unreachable, but not yet considered lost. A file gets substitute replicas on other voters only if less than a majority
+    /// of its replicas is reachable.
     Silent,
     /// The voter has been unreachable for `--repair-after`. Other voters store substitutes for all its replicas.
     Lost,
@@ -71,8 +72,8 @@ pub(crate) struct PlacedStem {
     owners: u64,
 }
 
-/// The distinct stems (key prefixes) to assign to voters. They are ordered by artifact, so that when space runs short, additional replicas
-/// go to whole artifacts.
+/// The files to assign to voters, each identified by its stem (cache key prefix). The files of one artifact are adjacent, so that if space
+/// runs short, some artifacts are replicated completely instead of all partly.
 #[derive(Debug, Default)]
 pub(crate) struct WantedStems {
     stems: Vec<(Text, PlacedStem)>,
@@ -122,7 +123,8 @@ impl Placement {
         let mut stems = wanted.stems;
         let copies = copies.min(voters.len());
         let total = voters.iter().map(|voter| voter.capacity.bytes).fold(0, u64::saturating_add);
-        // A request may state any length.
+        // Split at most four times the cluster's capacity into extents. File sizes come from requests and can be arbitrarily large, so this
+        // bounds the extent lists.
         let mut divisible = total.saturating_mul(4);
         for (_, placed) in &mut stems {
             let is_spread = !placed.is_indivisible
@@ -183,8 +185,8 @@ impl Placement {
         Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
     }
 
-    /// Returns the IDs of the voters that have room for a kept body or slice. `owner_key` is the body's key, or `KEY#INDEX` for a slice.
-    /// Yields nothing if the key is not in this placement or has no body.
+    /// Returns the IDs of the voters that have room to fetch and store a kept body, or one slice of it. `owner_key` is the body's key, or
+    /// `KEY#INDEX` for a slice. Yields nothing if the key is not in this placement or has no body.
     pub(crate) fn receivers(
         &self,
         owner_key: &str,
@@ -274,9 +276,9 @@ struct VoterLoad<'a> {
 }
 
 impl VoterLoad<'_> {
-    /// Returns a bitmask of the voters that may fetch a body from the origin. A body stored whole is fetched by its assigned voters. A body
-    /// split across voters may be fetched by any voter with room for the entire body. If no voter has that much room, half the room of the
-    /// emptiest voter suffices.
+    /// Returns a bitmask of the voters that may fetch a body from the origin. For an unsplit body, these are its assigned voters. For a
+    /// split body, they are the voters with room for all of it. If there are none, every voter with at least half as much room as the
+    /// emptiest voter qualifies.
     fn owner_mask(&self, placed: &PlacedStem) -> u64 {
         if let [holders] = placed.extents[..] {
             return holders;
@@ -287,7 +289,8 @@ impl VoterLoad<'_> {
             share.saturating_add(free)
         };
         let most_room = (0..self.voters.len()).map(room).max().unwrap_or(0);
-        // Full voters of one size differ by chance, and each new keep would move the owner among them.
+        // If no voter has room for the whole body, accept half of the largest room. Nearly full voters of equal size differ only by chance,
+        // so picking the emptiest would change the owner with each new keep.
         let enough = if most_room >= placed.bytes { placed.bytes } else { most_room / 2 };
         (0..self.voters.len()).filter(|at| room(*at) >= enough).fold(0, |bits, at| bits | 1 << at)
     }
@@ -310,7 +313,8 @@ impl VoterLoad<'_> {
             for _ in eligible().filter(|at| placed.extents[index] >> at & 1 == 1).count()..count {
                 let holders = placed.extents[index];
                 let len = placed.extent_len(index);
-                // The keys by which requests find the owners, so that an owner is a holder.
+                // Rank the voters by the same key that routes requests, so that the member that fetches an extent also holds a replica of
+                // it.
                 let key = if placed.extents.len() == 1 {
                     stem.to_owned()
                 } else {

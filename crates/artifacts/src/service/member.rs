@@ -14,8 +14,8 @@ const STOPPING: &str = "it is being stopped";
 
 /// Applies the Raft log to this member's ledger and responses, and handles requests from other members.
 ///
-/// This value must exist before its components, because [`Artifacts`] can only be opened while the log is being applied. Register each
-/// component once with its `use_*` method.
+/// It is created empty, because the log must already be applied while [`Artifacts`] is being opened. Register each component once it
+/// exists, with the matching `use_*` method.
 #[derive(Debug, Default)]
 pub struct LocalMember {
     responses: OnceLock<ResponseStore>,
@@ -98,13 +98,14 @@ impl LocalMember {
         self.change_responses(index, &Purge::All, change).await;
     }
 
-    /// Returns whether this member may have cached, or may be fetching, a response for `key`. Called when another member finds that
-    /// response outdated, so it also prevents in-flight responses for `key` from being stored.
+    /// Returns whether this member may have cached, or may be fetching, a response for `key`. Also prevents in-flight responses for `key`
+    /// from being stored, because another member asks this only after finding the response outdated.
     pub fn may_keep(&self, key: &str) -> bool {
         if let Some(proxy) = self.proxy() {
-            // A relayed request is in flight only once its response is here, which must not be stored.
+            // Record a purge even if no request is in flight. A request relayed to another member counts as in flight only once its
+            // response arrives, and that response must not be stored.
             proxy.note_purge(0, &Purge::Key(key.to_owned()));
-            // Before the store is asked, because a response is stored before the request for it ends.
+            // Check the in-flight requests before the store. A response is stored before its request ends, so this order cannot miss both.
             if proxy.is_asking_for(key) {
                 return true;
             }
@@ -121,7 +122,7 @@ impl LocalMember {
     pub fn answer(&self, call: MemberCall) -> BoxFuture<'_, Result<MemberAnswer, CallError>> {
         Box::pin(async move {
             let ledger = self.ledger().ok_or("it is starting")?;
-            // Members that start together wait for each other's ledgers.
+            // Answer ledger calls even before `Artifacts` is open, because members that start together wait for each other's ledgers.
             match call {
                 MemberCall::LedgerStatus => return ledger.answer_status(),
                 MemberCall::LedgerCopy => {
@@ -135,7 +136,8 @@ impl LocalMember {
                 _ => {}
             }
             let keeps = self.artifacts().ok_or("it is starting")?.keeps.clone();
-            // Clients wait for these, and they only read memory. So they do not queue behind the work on keeps.
+            // Answer these proxy calls inline, so that they do not queue behind work on kept files. They only read memory, and clients are
+            // waiting for them.
             let is_instant = matches!(
                 call,
                 MemberCall::Proxy(
@@ -174,7 +176,7 @@ impl LocalMember {
         if let Some(responses) = self.responses.get() {
             change(responses).await;
         }
-        // A request to the origin may have started from a response that was found in between.
+        // Invalidate in-flight requests again, because a revalidation of a purged response may have started while `change` was running.
         outdate();
     }
 }

@@ -130,7 +130,7 @@ impl Artifacts {
     /// an error or a limit are omitted.
     pub(crate) async fn filter_complete(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
         let work = |inventory: Inventory<'_>| {
-            // The verdicts so far must arrive before the timeout.
+            // Stop at half the timeout, so that the results gathered so far are returned before it expires.
             let deadline = Instant::now() + OPERATOR_TIMEOUT / 2;
             let mut complete = BTreeSet::new();
             for (judged, id) in versions.into_iter().enumerate() {

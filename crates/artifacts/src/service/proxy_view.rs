@@ -32,7 +32,7 @@ impl ProxyView {
     /// Chooses the voter that fetches and stores the kept body or slice at `key`. Picks `preferred` if it has room, and otherwise the
     /// highest-ranked reachable voter with room. Returns `None` if ordinary hashing should decide.
     fn choose_receiver(&self, key: &str, preferred: u64) -> Option<u64> {
-        // Members of the previous release would choose another one.
+        // Use ordinary hashing until the cluster has a ledger, because members of the previous release would choose a different voter.
         if self.ledger.standing() == Standing::Unswitched {
             return None;
         }

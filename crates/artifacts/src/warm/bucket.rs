@@ -1,4 +1,4 @@
-//! The objects below a path of a bucket.
+//! Lists the objects under a path in a storage bucket, for `warm`.
 use percent_encoding::percent_decode_str;
 use straightway_proxy::BucketObject;
 

@@ -32,7 +32,8 @@ pub(super) async fn list(
     let stated = header_str(&first.headers, "docker-content-digest");
     let named = Some(&*reference).filter(|reference| is_digest(reference)).or(stated);
     let version = named.map_or_else(|| sha256(&first.bytes), str::to_owned);
-    // Clients ask for the manifest of a tag again by its digest. Ollama does not, and its registry names none and knows only tags.
+    // Most clients resolve a tag, and then fetch the manifest again by digest. Ollama does not, because its registry reports no digest and
+    // serves manifests only by tag.
     let has_digests = named.is_some();
     let mut by_tag = named.is_none().then_some(first);
     let at = |action: &str, digest: &str| {
@@ -44,7 +45,8 @@ pub(super) async fn list(
     let mut seen = HashSet::new();
     let mut others = Vec::new();
     let mut signatures = HashSet::new();
-    // The platforms in the index of an attachment need not be those of its image, so all of its parts are taken.
+    // Track attachments, such as signatures, to exempt them from the platform filter. The platforms in an attachment's index need not match
+    // the image's.
     let mut attached = HashSet::new();
     while let Some(digest) = pending.pop() {
         let path = at("manifests", &digest)?;
@@ -55,7 +57,8 @@ pub(super) async fn list(
             let why = format!("has more than {MAX_MANIFESTS} manifests; name a --platform");
             return Err(WarmError::unusable(&repository, why));
         }
-        // A registry that knows manifests only by tag answers each attempt with 500.
+        // Do not retry if the registry reported no digest. A registry that serves manifests only by tag answers every request by digest
+        // with 500.
         let by_digest =
             lister.fetch_document_with(lister.build_get(path.clone()), by_tag.is_none()).await;
         let manifest: ImageManifest = match (by_digest, by_tag.take()) {
@@ -88,7 +91,7 @@ pub(super) async fn list(
             pending.extend(referrers.into_iter().chain(tagged));
         }
     }
-    // containerd reads the manifests and configurations of all platforms.
+    // Also fetch the manifests and configurations of the unselected platforms, because containerd reads them all.
     others.retain(|digest| seen.len() < MAX_MANIFESTS && seen.insert(digest.clone()));
     for digest in others {
         let manifest = lister
@@ -125,7 +128,7 @@ async fn find_attachments(
         next = next_link(&page.headers)
             .filter(|_| !parts.is_empty())
             .and_then(|link| lister.resolve_link(&page, link).ok());
-        // A registry may go on listing a referrer that was deleted.
+        // Check that each referrer still exists, because a registry may go on listing deleted ones.
         for part in parts.into_iter().filter(|part| is_digest(&part.digest)).take(MAX_MANIFESTS) {
             let request = lister.build_get(format!("{repository}/manifests/{}", part.digest));
             let found = lister.fetch_optional::<ImageManifest>(request).await?;
@@ -157,7 +160,8 @@ async fn fetch_top_manifest(
     let mirror = lister.mirror;
     let path = |repository: &str| format!("{mirror}{repository}/manifests/{reference}");
     match lister.fetch_document(lister.build_get(path(&name.repository))).await {
-        // The node adds `library/` only for Docker Hub itself, but docker also for a copy of it.
+        // Retry with `library/`. docker adds that prefix for mirrors of Docker Hub too, but the node adds it only if the origin is Docker
+        // Hub itself.
         Err(error) if error.is_absent() && !name.repository.contains('/') => {
             name.repository.insert_str(0, "library/");
             lister.fetch_document(lister.build_get(path(&name.repository))).await.map_err(|_| error)

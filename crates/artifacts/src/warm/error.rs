@@ -81,7 +81,7 @@ impl WarmError {
     }
 }
 
-/// A path or URL without its query.
+/// Returns a path or URL for display, without its query, which may contain a signature.
 pub fn shown(path: &str) -> String {
     path.split('?').next().unwrap_or_default().to_owned()
 }

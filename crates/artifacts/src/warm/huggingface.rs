@@ -1,4 +1,4 @@
-//! The requests with which `hf download` gets a repository of the Hugging Face hub.
+//! Reproduces the requests with which `hf download` fetches a Hugging Face repository.
 use http::Method;
 use serde::Deserialize;
 use straightway_mirrors::record::encoded_path;
@@ -53,7 +53,7 @@ pub(super) async fn list(
         let at = |revision: &str| {
             lister.build_get(format!("{mirror}{files}{revision}/{}", encoded_path(&entry.path)))
         };
-        // A large file is stored once under its SHA-256, so a second path needs only a name.
+        // An LFS file is stored once under its SHA-256, so a `HEAD` request suffices to cache its second path (by branch or tag).
         let method = if entry.lfs.is_some() { Method::HEAD } else { Method::GET };
         let digest = entry.lfs.as_ref().and_then(|large| large.oid.as_ref());
         let digest = digest.and_then(|oid| Digest::from_hex(Algorithm::Sha256, oid));
@@ -105,7 +105,7 @@ async fn fetch_entries(
         if files.len() > MAX_FILES {
             break;
         }
-        // The login goes with it, so it must not lead to another route.
+        // The next page is requested with the user's credentials, so the link must stay within this mirror's API.
         let next = lister.requests.resolve_link(&page, link);
         page = next
             .filter(|next| next.starts_with(&format!("{}api/", lister.mirror)))

@@ -6,7 +6,7 @@ use super::error::WarmError;
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, LeaseAnswer, LeaseRequest};
 
-/// The value of `--keep`.
+/// How long `warm` protects the files from eviction, as given by `--keep`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeepTime {
     /// Stop keeping the files.

@@ -159,7 +159,7 @@ impl TargetLister<'_> {
         &mut self,
         request: ClientRequest,
     ) -> Result<Option<(T, FetchedDocument)>, WarmError> {
-        // Some services answer every request for such a document with 500.
+        // Stop retrying once one optional document has failed, because some services answer every request for such documents with 500.
         match self.fetch_document_with(request, self.skipped.is_none()).await {
             Ok(document) => {
                 let found = document.json().ok().map(|json| (json, document));

@@ -43,8 +43,8 @@ pub(super) fn url_to_node_path(node: &dyn Transport, url: &str) -> Option<String
     (!path.contains("/-/") && !path.contains('%')).then_some(path)
 }
 
-/// Maps a lock file's index `urls` to the paths to try on the node, in order. A URL that does not point to the node is replaced by all
-/// `known` index paths. Those sharing the most trailing segments with the URL come first.
+/// Maps a lock file's index `urls` to the paths to try on the node, in order. A URL that points to another server is replaced by all of the
+/// node's index paths (`known`), starting with the path that shares the most trailing segments with the URL.
 pub(super) fn index_paths(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
     let mut paths = Vec::new();
     for url in urls {

@@ -1,4 +1,4 @@
-//! The requests with which npm installs one version of a package.
+//! Reproduces the requests with which npm installs one version of a package.
 use std::collections::HashMap;
 
 use serde::Deserialize;
@@ -40,7 +40,7 @@ pub(super) async fn list(
     name: &ArtifactName,
     locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
-    // A scope may have a mirror of its own.
+    // Use the lock file's registry URL if it points to another path on this node, because an npm scope may have its own mirror.
     let named =
         locked.and_then(|package| url_to_node_path(lister.requests.0, package.indexes.first()?));
     let other = named.filter(|path| !path.starts_with(lister.mirror));
@@ -68,7 +68,7 @@ pub(super) async fn list(
         WantedResponse::file(lister.build_get(lister.resolve_link(&document, link)?), None);
     let allowed = locked.map(|package| package.digests_of(link)).unwrap_or_default();
     lister.wanted.push(WantedResponse { allowed, ..tarball });
-    // Only the full form says when a version was published, which pnpm may insist on.
+    // Also cache the full metadata. pnpm may require a version's publication time, which the abbreviated form lacks.
     lister.fetch_optional::<serde::de::IgnoredAny>(lister.build_get(request.path.clone())).await?;
     lister.fetch_document(ClientRequest { is_for_any_host: true, ..request }).await?;
     Ok(version.to_owned())

@@ -1,4 +1,4 @@
-//! The requests with which pip and uv install one release of a project.
+//! Reproduces the requests with which pip and uv install one release of a Python project.
 use pep440_rs::Version;
 use straightway_mirrors::{ArtifactName, Place, ProjectFile};
 
@@ -38,14 +38,16 @@ pub(super) async fn list(
     let has_hashes = locked.is_some_and(LockedPackage::has_hashes);
     let mut failures = Vec::new();
     for index in paths {
-        // Only the node knows where the mirror of another index begins. No login goes with its links.
+        // For any index but the default, allow links to every path on the node, because only the node knows that mirror's root. This is
+        // safe because the links are fetched without credentials.
         lister.mirror = if index == main { mirror } else { "/" };
         lister.wanted.clear();
         let error = match list_from_index(lister, &index, name, locked).await {
             Ok(version) => return Ok(version),
             Err(error) => error,
         };
-        // After any other failure, the next index could supply a stranger's package of the same name.
+        // Try the next index only if the package is absent, or if the lock file's hashes will verify it. After any other failure, the next
+        // index could supply an attacker's package of the same name.
         let weight = match &error {
             WarmError::Refused { status, .. } if matches!(status.as_u16(), 403 | 404) => 0,
             WarmError::NotInIndex(_) => 1,
@@ -84,7 +86,8 @@ async fn list_from_index(
     let files = lister.options.selection.choose(&shown, files, |file| &file.name)?;
     let names: Vec<_> = files.iter().map(|file| &*file.name).collect();
     lister.gap = locked.and_then(|package| package.find_wheel_gap(&names));
-    // pip before 22.2 reads only HTML, which some indexes lack. Another page would have other signatures in its links.
+    // Also cache the HTML page, if the index has one, because pip before 22.2 cannot read JSON. Skip this if the links are signed, because
+    // a second page would carry different signatures.
     if page.bytes.trim_ascii_start().starts_with(b"{")
         && !files.iter().any(|file| file.link.contains('?'))
     {

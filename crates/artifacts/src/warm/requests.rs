@@ -37,7 +37,8 @@ pub(super) struct ClientRequest {
     pub(super) path: String,
     pub(super) accept: Option<&'static str>,
     pub(super) login: Option<HeaderValue>,
-    /// Whether a document that contains the node's URL should be stored so that it can be served under any of the node's host names.
+    /// Whether the node should cache the response in a form that it can serve under any of its host names. This matters for documents that
+    /// contain the node's own URL.
     pub(super) is_for_any_host: bool,
 }
 
@@ -157,7 +158,7 @@ impl NodeRequests<'_> {
                 let why = "redirects to another server; set follow_redirects = true in its route";
                 WarmError::unusable(path, why)
             })?;
-            // A redirect may lead to another route, whose origin must not get the login.
+            // Drop the credentials, because the redirect may lead to another route, whose origin must not receive them.
             request.login = None;
         }
         Err(WarmError::unusable(path, format!("redirects more than {MAX_REDIRECTS} times")))
@@ -312,8 +313,8 @@ async fn error_from_reply(node: &dyn Transport, path: &str, reply: NodeReply) ->
     WarmError::Refused { path: shown(path), status, detail, retry_after }
 }
 
-/// Determines the cache outcome from `Cache-Status`, starting at the last entry. A member that only relayed the response reports no
-/// outcome, so the preceding entry, from the member that owns the key, is used.
+/// Determines the cache outcome from the last `Cache-Status` entry of this cluster that reports one. A member that only relayed the
+/// response reports none, so the outcome then comes from the member that owns the key.
 fn parse_cache_outcome(headers: &HeaderMap) -> CacheOutcome {
     let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
     let entries = lines.flat_map(|line| line.split(',')).rev();

@@ -43,7 +43,8 @@ impl RetryState {
     fn next_delay(&self, error: Option<&WarmError>, done: usize) -> Option<Duration> {
         let asked = match error {
             Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,
-            // Only once, because a wrong digest also cuts a body, and each attempt then downloads all of it.
+            // Retry a truncated body only once. A digest mismatch also truncates the body, and each attempt would then download the whole
+            // file again.
             Some(WarmError::Broken { .. }) if done == 0 => Duration::ZERO,
             Some(_) => return None,
             None => {
@@ -70,7 +71,7 @@ pub(super) fn retry_after(
     let is_of_node =
         headers.get(CONTENT_TYPE).is_some_and(|value| value == "application/problem+json");
     let is_transient = match status.as_u16() {
-        // The node's own limit has been waited for already.
+        // Retry only an upstream 429, which has a `Cache-Status` header. `send` has already retried any 429 from the node's own rate limit.
         429 => headers.contains_key(CACHE_STATUS),
         408 | 503 => true,
         500 | 502 | 504 | 520..=524 => !is_of_node || headers.contains_key(TRANSIENT),

@@ -24,7 +24,8 @@ impl CacheRooms {
         if report.sizes.len() > self.sizes.len() {
             self.sizes.clone_from(&report.sizes);
         }
-        // A single node or one of an earlier version reports no sizes.
+        // A standalone node or an older release reports no `sizes`. Derive them from the individual cache reports, once every member's
+        // cache is known.
         if self.caches.len() > self.sizes.len() && self.caches.len() as u64 >= self.members {
             self.sizes = self.caches.values().map(|cache| cache.bytes).collect();
         }
@@ -65,13 +66,13 @@ impl CacheRooms {
     ) -> Result<(), WarmError> {
         let room = self.total_capacity();
         let is_set = self.caches.get(&None).is_some_and(|asked| limit < asked.bytes);
-        // Without a setting, the slices of a file may take all members.
+        // If no maximum object size is configured, the limit is the total capacity, because a file's slices can be spread over all members.
         let limit = if is_set { limit } else { room };
         if len <= limit {
             return Ok(());
         }
         let holder = if self.members > 1 && !is_set { "cluster" } else { "node" };
-        // Its owner needs room for all of it, unless it can be striped.
+        // Suggest a size at which one member could hold the whole file, because not every file can be split across members.
         let size = self.suggest_size_of_each(len);
         let advice = match (is_set, len > room) {
             (true, true) => {
@@ -89,7 +90,8 @@ impl CacheRooms {
         Err(WarmError::unusable(path, why))
     }
 
-    /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `bytes` is the total size of all files being warmed.
+    /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `bytes` is the total size of all files being warmed,
+    /// and `is_for_keep` says whether `--keep` was given.
     pub(super) fn explain_missing(
         &self,
         reason: Option<Reason>,
@@ -116,7 +118,8 @@ impl CacheRooms {
                     self.suggest_size_of_each(len.saturating_mul(2)),
                 )
             }
-            // Its length was not stated, and such a file may take only a quarter of the cache.
+            // The size checks passed, so the origin did not state the file's length. A file of unknown length may take only a quarter of
+            // the cache.
             Some(Reason::TooLarge) => format!(
                 "it is too large; --size {} would hold it, unless --max-object is set",
                 size_to_hold(len.saturating_mul(2).max(self.largest_capacity())),

@@ -26,7 +26,7 @@ impl FromStr for FilePattern {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut signs: Vec<char> = text.chars().chain(text.ends_with('/').then_some('*')).collect();
-        // The library gives two stars a meaning of their own.
+        // Collapse `**` to `*`, because the `glob` crate treats `**` specially and `fnmatch` does not.
         signs.dedup_by(|sign, before| *sign == '*' && *before == '*');
         let pattern = Pattern::new(&String::from_iter(signs));
         pattern.map(Self).map_err(|error| format!("{}; write [[] for a bracket", error.msg))

@@ -26,7 +26,7 @@ pub struct WarmSummary {
     pub(super) kept: Option<Vec<KeepSummary>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) released: Option<Vec<KeepSummary>>,
-    /// The names in `released` that remain kept for another tag, lock file or bundle.
+    /// The artifacts in `released` that stay protected from eviction, because another tag, lock file or bundle also keeps them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) still_kept: BTreeSet<String>,
 }

@@ -32,8 +32,8 @@ use crate::keep::messages::{ChoiceRequest, KeepSummary};
 use crate::lock::WheelGap;
 use crate::needs::ModelDependency;
 
-/// Maximum number of times a file is fetched. Refetching helps because the cache gives a higher priority to a file that returns soon after
-/// eviction.
+/// Maximum number of download rounds. Later rounds refetch evicted files, which helps because the cache favours a file that returns soon
+/// after its eviction.
 const MAX_ROUNDS: usize = 4;
 
 /// Receives the progress, failures and warnings of a [`Warming`].
@@ -90,7 +90,7 @@ impl<'a> Warming<'a> {
         let mut seen = HashSet::new();
         let targets = targets.into_iter().filter(|target| match target {
             WarmTarget::Path(path) => seen.insert(path.clone()),
-            // Two locks may demand other files or hashes of one version.
+            // Compare the whole entry, because two lock files may require different files or hashes for the same version.
             WarmTarget::Locked(package) => seen.insert(format!("{package:?}")),
             named => seen.insert(named.to_string()),
         });
@@ -121,7 +121,7 @@ impl<'a> Warming<'a> {
     async fn prepare(&mut self, is_for_keep: bool) -> Result<(), WarmError> {
         self.list().await?;
         self.query_cache().await?;
-        // The response for a single file states its length in time, but a keep must be judged before.
+        // A single file needs no `HEAD` request, because its `GET` reports the size early enough. `--keep` must check all sizes up front.
         if is_for_keep || self.items.iter().filter(|item| item.wanted.is_file).count() > 1 {
             self.fetch_sizes(|item| item.wanted.len.is_none()).await?;
         }
@@ -139,7 +139,7 @@ impl<'a> Warming<'a> {
             }
         }
         if self.check_room().is_err() && self.rooms.kept_bytes() > 0 {
-            // A file may be kept under another name, which the node knows only once the service has named its digest.
+            // A file may already be kept under another URL. A `HEAD` request tells the node the file's digest, so that it can detect this.
             self.fetch_sizes(|item| item.wanted.digest.is_some() && !item.is_stored).await?;
             self.query_cache().await?;
         }
@@ -326,8 +326,8 @@ impl<'a> Warming<'a> {
         Ok((Some(name), lister.wanted, lister.gap))
     }
 
-    /// Asks the node for its capacity and for the responses that it already has. As a side effect, these responses are evicted later than
-    /// other objects.
+    /// Asks the node for its capacity, and which of the wanted responses it already has. The query also makes the node evict those
+    /// responses later than other objects.
     async fn query_cache(&mut self) -> Result<(), WarmError> {
         let all = self.select_items(|_| true);
         let first = all.first().copied();
@@ -414,7 +414,7 @@ impl<'a> Warming<'a> {
         let received = self.select_items(|item| !item.wanted.receipts.is_empty());
         let check = |at: usize| self.is_stored(&self.items[at].wanted.receipts).boxed();
         let checked = self.for_each_item(received, check).await?;
-        // What was fetched for a target before its refusal is not checked.
+        // The files of abandoned targets were not checked above, so default to the status that each response reported.
         for item in &mut self.items {
             item.is_stored = item.wanted.receipts.iter().all(ResponseReceipt::is_reported_stored);
         }
@@ -437,8 +437,8 @@ impl<'a> Warming<'a> {
         Ok(true)
     }
 
-    /// Warns about targets that are cached only for the user's credentials, which other clients cannot fetch offline. Checks whether each
-    /// response is also cached for anonymous requests. As a side effect, the check makes those anonymous copies durable.
+    /// Warns about targets that are cached only for the user's credentials, because other clients cannot fetch them offline. To find them,
+    /// asks the node for an anonymous copy of each response, which also makes that copy durable.
     async fn warn_of_logins(&self) -> Result<(), WarmError> {
         let personal =
             self.select_items(|item| item.is_stored && item.wanted.request.login.is_some());
@@ -550,8 +550,8 @@ impl<'a> Warming<'a> {
         self.for_each(chosen, |at| self.items[at].targets.clone(), work).await
     }
 
-    /// Runs `work` for each of `numbers` with limited concurrency, and returns the successful results. Failures are handled before more
-    /// work starts, so no work starts for a target that the service has rejected.
+    /// Runs `work` for each index in `numbers` with limited concurrency, and returns the successful results. An error fails the targets
+    /// that `targets_of` returns for that index. No further work starts for a target that the service has rejected.
     async fn for_each<'w, T>(
         &self,
         numbers: Vec<usize>,

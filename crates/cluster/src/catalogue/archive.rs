@@ -1,4 +1,4 @@
-//! How the catalogue uses rkyv: only plain types, written through scratch memory of the thread, read in place.
+//! The catalogue's rkyv helpers. They serialize plain types with thread-local scratch memory, and read archives in place.
 use std::cell::RefCell;
 
 use rkyv::api::low::{LowSerializer, LowValidator, access, to_bytes_in_with_alloc};
@@ -15,7 +15,7 @@ const _: () = assert!(
     "the workspace's rkyv must be built with `unaligned` and `pointer_width_32`"
 );
 
-/// The layout of archives in this build: little-endian, unaligned, 32-bit relative pointers.
+/// A tag that identifies this build's rkyv layout: little-endian, unaligned, with 32-bit relative pointers.
 pub(super) const FORMAT: u8 = 0b0000_1011;
 
 thread_local! {
@@ -43,7 +43,7 @@ pub(super) fn append<T: Archivable>(value: &T, into: &mut Vec<u8>) {
     };
     ARENA.with(|arena| match arena.try_borrow_mut() {
         Ok(mut arena) => write(&mut arena),
-        // The scratch memory is in use, because the serialisation of a value serialises another one.
+        // A nested call finds the thread's arena already borrowed, so it uses a fresh one.
         Err(_) => write(&mut Arena::new()),
     });
 }

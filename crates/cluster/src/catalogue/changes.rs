@@ -1,4 +1,4 @@
-//! Changes that commands have made and that are not written yet: rows for the disk, and events for the rest of the node.
+//! The pending output of applied commands: rows to write to disk, and events to report to the rest of the node.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ pub(super) enum RemainingWork {
     Prefix(Arc<str>),
     /// Remove the entries with this tag.
     Tag(Arc<str>),
-    /// Remove this member from each object's list of members that store a copy, resuming after the given key.
+    /// Remove this member from every object's `holders`, the members that store a copy. The second field is the key after which to resume.
     Holder(RaftId, Option<Arc<str>>),
 }
 

@@ -3,11 +3,12 @@
 //! ```text
 //!  0  0xC7   1 version = 1   2 kind   3 layout of archives   4 fingerprint u32      8 rkyv archive of a `Command`
 //! ```
-//! Validating an archive does not check its type: the same bytes can be valid archives of two types. So version and fingerprint (a checksum
-//! of all limits and of one archived example of each operation) precede the archive, and `kind` names its operation once more.
+//! rkyv's validation does not check an archive's type, so the same bytes can be valid as two types. The header therefore holds a version,
+//! the operation's `kind`, and a fingerprint, which is a checksum of all limits and of one archived example of each operation.
 //!
-//! A command that purges or does nothing may have an *attachment* for the program, between header and archive: `ATTACHMENT_MARKER`, a
-//! length u32, and its bytes. An archive is read from its end, so a release that knows no attachments passes over them.
+//! A purge or no-op command may carry application data, an *attachment*, between the header and the archive. It consists of
+//! `ATTACHMENT_MARKER`, a `u32` length and the bytes. rkyv reads an archive from its end, so a release without attachment support ignores
+//! it.
 use std::cell::RefCell;
 use std::sync::LazyLock;
 
@@ -25,8 +26,8 @@ use crate::error::ClusterError;
 pub const HEADER_BYTES: usize = 8;
 const MAGIC: u8 = 0xC7;
 
-/// The marker after a command's header that announces attached application data. In a command without an attachment, a string or member ID
-/// is at this offset. The marker is invalid as either, so a user-supplied purge key cannot imitate it.
+/// Marks the start of attached application data, directly after a command's header. Without an attachment, that offset holds a string or a
+/// member ID. The marker is neither valid UTF-8 nor a valid ID, so a user-supplied purge key cannot be mistaken for it.
 const ATTACHMENT_MARKER: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;

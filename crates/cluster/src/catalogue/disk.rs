@@ -1,5 +1,5 @@
-//! The rows in redb. Each transaction includes the applied index. So after a crash, the database holds the state after some entry: the last
-//! durable one or a later one.
+//! Stores the catalogue in redb. Each transaction also writes the applied log index, so after a crash the database holds a consistent
+//! state, as of the last durable entry or a later one.
 use std::fs::{self, File};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -209,7 +209,7 @@ impl CatalogueDisk {
     /// Switches to `db`, the database of a newly installed snapshot. Discards unwritten changes and any recorded failure.
     pub(super) fn swap(&mut self, db: GuardedDatabase) {
         self.db = Arc::new(db);
-        // These changes belong to the replaced state.
+        // Drop the unwritten changes, because they apply to the state that the snapshot has replaced.
         self.pending = ChangedRows::default();
         self.failure = None;
     }
@@ -330,7 +330,7 @@ pub(super) fn begin_write(
 ) -> Result<WriteTransaction, ClusterError> {
     let mut txn = db.get()?.begin_write().map_err(map_redb_error("written"))?;
     txn.set_durability(durability).map_err(map_redb_error("written"))?;
-    // Keeps the time to open the database after a crash independent of its size.
+    // Quick repair makes the time to reopen the database after a crash independent of the database's size.
     txn.set_quick_repair(matches!(durability, Durability::Immediate));
     Ok(txn)
 }

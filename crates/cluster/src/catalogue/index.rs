@@ -14,7 +14,7 @@ const MAX_INTERNED_STRINGS: usize = 4096;
 pub(crate) fn entry_memory(texts: [usize; 3], tags: impl Iterator<Item = usize>) -> u64 {
     const ENTRY_BYTES: usize = 512;
     const TAG_BYTES: usize = 80;
-    // A text has two reference counts, and the allocator rounds it up by at most a quarter.
+    // An `Arc<str>` adds 16 bytes of reference counts, and the allocator rounds the size up by at most a quarter.
     let text = |len: usize| (len + 16) * 5 / 4;
     let tags: usize = tags.map(|len| TAG_BYTES + text(len)).sum();
     (ENTRY_BYTES + texts.map(text).iter().sum::<usize>() + tags) as u64
@@ -29,7 +29,7 @@ fn memory_of(entry: &ObjectEntry) -> u64 {
 #[derive(Debug, Default)]
 pub(super) struct EntryIndex {
     by_key: BTreeMap<Arc<str>, Arc<ObjectEntry>>,
-    /// The entries by key, for exact lookups, which are three times faster here than in the ordered map. Never iterated over.
+    /// The same entries as `by_key`, in a hash map, which makes exact lookups three times faster. Never iterated over.
     by_name: HashMap<Arc<str>, Arc<ObjectEntry>>,
     /// The tag index, as `(tag, key)` pairs. A separate key set per tag would cost 200 more bytes for each tag that is used only once.
     by_tag: BTreeSet<(Arc<str>, Arc<str>)>,
@@ -40,7 +40,7 @@ pub(super) struct EntryIndex {
     by_expiry: BTreeSet<(u64, ObjectId)>,
     /// Under-replicated objects, keyed by the log index at which they were stored.
     short: BTreeMap<u64, ObjectId>,
-    /// Number of times that an entry's count of missing copies has grown.
+    /// Counts the updates that have increased an entry's number of missing copies.
     fell_short: u64,
     bytes: u64,
     memory: u64,

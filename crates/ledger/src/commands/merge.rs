@@ -1,7 +1,7 @@
 //! Merges the ledger of a joining node.
 //!
-//! One rule covers a later copy of the same ledger, an earlier one, an unrelated ledger, and two copies that have gone separate ways: see
-//! [`Facts`].
+//! The same merge rule, described at [`Facts`], applies whether the other ledger is a newer copy, an older copy, a diverged copy or
+//! unrelated.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::{Catalog, EditScope};
@@ -9,7 +9,8 @@ use crate::error::LedgerError;
 use crate::names::{MirrorId, RepositoryId};
 use crate::state::{Address, Content, Discard, Facts, Item, MergeSides, Position, TagHistory};
 
-/// Maximum change number accepted from a ledger being merged. Real ledgers never reach it, and it leaves room to count on without overflow.
+/// Maximum change number accepted from a ledger being merged. Only a corrupt ledger can exceed it, and rejecting that ledger prevents later
+/// change numbers from overflowing.
 const MAX_CHANGE_NUMBER: u64 = 1 << 62;
 
 pub(super) fn check(catalog: &Catalog, theirs: &Content) -> Result<(), LedgerError> {
@@ -42,7 +43,8 @@ pub(super) fn merge(catalog: &mut Catalog, theirs: &Content) {
             item.merge(their_item, sides);
         });
     }
-    // One side may have removed or purged the keys that have no user now, while the caches of the other side still have them.
+    // Discard every key that is unused after the merge. One side may have removed or purged it while the other side's caches still hold it.
+    // `finish_change` filters out the keys that are still in use.
     catalog.effects.discards.extend(earlier_keys.into_iter().map(Discard::Stem));
     let revocations = theirs.revocations.unknown_to(&our_position);
     catalog.effects.discards.extend(revocations.cloned().map(Discard::Login));
@@ -78,14 +80,14 @@ fn all_keys<K: Ord + Clone, V>(ours: &BTreeMap<K, V>, theirs: &BTreeMap<K, V>) -
     ours.keys().chain(theirs.keys()).cloned().collect()
 }
 
-/// Finds a repository that `owning` imported from a folder while `keeping` independently kept an upstream version of it. This is a
-/// conflict, because merging would silently hide the upstream version.
+/// Finds a repository that the ledger `owning` imported from a local folder, while the ledger `keeping` independently kept an upstream
+/// version under the same name. A local import hides upstream versions, so merging would silently hide the kept one.
 fn own_name_conflict<'a>(owning: &'a Content, keeping: &Content) -> Option<&'a RepositoryId> {
     let new_own_names = repositories_where(owning, &keeping.position, Item::is_own_unknown_to);
     let is_kept_of_service =
         |item: &Item, copy: &Position| !item.is_own() && item.is_held_unknown_to(copy);
     let newly_kept = repositories_where(keeping, &owning.position, is_kept_of_service);
-    // If the name is an own one on that side too, the version is hidden already.
+    // There is no conflict if `keeping` also has a local import of this name, because its upstream version is then already hidden.
     let is_hidden = |name: &RepositoryId| keeping.versions(name).any(|(_, item)| item.is_own());
     new_own_names.into_iter().find(|name| newly_kept.contains(name) && !is_hidden(name))
 }
@@ -111,7 +113,7 @@ fn mirror_conflict<'a>(ours: &'a Content, theirs: &'a Content) -> Option<[&'a Mi
     })
 }
 
-/// Whether the ledger `taking` has no items for `mirror` yet, and would gain files for that mirror by merging the ledger `bringing`.
+/// Whether merging the ledger `bringing` into the ledger `taking` would give `taking` its first files for `mirror`.
 fn brings_mirror(bringing: &Content, mirror: &MirrorId, taking: &Content) -> bool {
     taking.items_at(mirror).next().is_none()
         && bringing.items_at(mirror).any(|item| item.has_file_unknown_to(&taking.position))

@@ -38,7 +38,7 @@ pub(crate) fn find_obstacle(
     } else if item.holds().any(|hold| matches!(hold.owner, Owner::Lock(_))) {
         Some(PruneObstacle::Lock)
     } else {
-        // A new hold confirms all files.
+        // This check also detects a hold that was set since `as_of`, because setting a hold marks all of the item's files as newly added.
         let is_wanted = item.has_file_unknown_to(as_of) || item.files().any(is_leased);
         is_wanted.then_some(PruneObstacle::Command)
     }

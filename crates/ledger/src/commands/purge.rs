@@ -31,7 +31,7 @@ pub(crate) fn purged_items(
     })
 }
 
-/// Adds `purge` to the `by_user` entry of each item and lease that it may affect.
+/// Groups purges by the items and leases ("key users") that they may affect, by adding `purge` to each matching entry of `by_user`.
 fn assign_to_key_users(
     catalog: &Catalog,
     purge: &Purge,
@@ -60,7 +60,7 @@ pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purg
             KeyUser::Lease(id) => catalog.purge_lease(id, |file| purges.covers(file)),
         }
     }
-    // No service could tell where the tag of an own model leads.
+    // Do not remove the tags of a model imported from a local folder, because no upstream service could resolve them again.
     tags.retain(|tag| !catalog.is_own_name(&tag.0));
     for tag in tags {
         catalog.edit_tag(&tag, |history| history.remove(|_| true));
@@ -89,7 +89,8 @@ pub(super) fn retag(
 
 pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, change: ChangeId) {
     catalog.effects.discards.extend(revocations.iter().cloned().map(Discard::Login));
-    // A cache that has missed this change drops all other responses anyway.
+    // Remember only the revocations that affect files in the ledger. A cache that misses this change drops every response outside the
+    // ledger anyway.
     revocations
         .retain(|revocation| may_affect_ledger(catalog, &Purge::Prefix(revocation.prefix.clone())));
     let known = &mut catalog.state.content.revocations;
@@ -113,7 +114,8 @@ fn affected_key_users<'a>(
     indexes.keys.index.purge_candidates(purge).map(|key_use| key_use.user.clone()).chain(tagged)
 }
 
-/// A set of purges to match files against. Single-key purges are indexed, because there may be one for each of an item's files.
+/// A set of purges to match files against. Single-key purges go into `stems` for fast lookup, because there can be as many of them as an
+/// item has files.
 #[derive(Default)]
 struct PurgeSet {
     stems: BTreeSet<Text>,

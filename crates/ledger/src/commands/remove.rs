@@ -54,7 +54,7 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
             .get(tag)
             .is_none_or(|history| history.is_known_to(&removal.as_of))
     });
-    // A pruned version has only the tags of signatures, which one that stays may share.
+    // `prune` removes no tags here. A pruned version can only have signature tags, and a remaining version may share them.
     let tagged = items.iter().filter(|id| !removal.is_pruning && should_remove_tags(catalog, id));
     tags.extend(tagged.flat_map(|id| catalog.tags_at(id)).cloned());
     let mut keys = BTreeSet::new();
@@ -95,8 +95,8 @@ pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) 
     }
 }
 
-/// Whether the version `id` was imported from a local folder, and is either tagged or the model's only such version. Such a version must
-/// stay in the ledger. Otherwise its tag would revert to an older version, or the model would be requested upstream again.
+/// Whether the version `id` is a local import that must stay in the ledger. It must stay if it is tagged, or the tag would revert to an
+/// older version. It must also stay if it is the model's only import, or the model would be requested upstream again.
 fn is_required_own_version(catalog: &Catalog, id: &ItemId) -> bool {
     let Some(repository) = id.repository() else { return false };
     let is_only_one = catalog.indexes().own_versions.get(repository).all(|other| other == id);

@@ -86,7 +86,8 @@ impl PendingReport {
             }
             let tags = || addition.tags.iter().filter(|tag| tag.signature.is_none());
             item.tags.extend(tags().map(|tag| tag.name.clone()));
-            // The tags of a package lead to its highest version, whichever was added last.
+            // Track tag moves only for models and images. A package's tags point to its highest version, regardless of which version was
+            // added last.
             if let Some(repository) = addition.item.repository()
                 && repository.mirror.preset().is_some_and(Preset::has_blobs)
             {
@@ -114,7 +115,8 @@ impl PendingReport {
     }
 
     fn add_reduced_items(&mut self, catalog: &Catalog) {
-        // A removal also takes the path of a tag from the versions that stay.
+        // For `rm` and `prune`, report only the items that are gone. A remaining version may also have lost a file, namely the path of a
+        // removed tag.
         let is_removal = matches!(self.action, HistoryAction::Removed | HistoryAction::Pruned);
         for (id, reduced) in &catalog.effects.reduced {
             if !is_removal || catalog.effects.ended.contains(id) {

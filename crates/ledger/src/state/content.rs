@@ -73,7 +73,7 @@ impl Content {
     }
 }
 
-/// Serializes a map as a list of pairs, because JSON has only texts as keys.
+/// Serializes a map as a list of pairs, because JSON allows only strings as keys.
 mod as_pairs {
     use std::collections::BTreeMap;
 

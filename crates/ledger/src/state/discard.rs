@@ -28,13 +28,13 @@ pub enum Discard {
     Named(Box<NamedDiscard>),
 }
 
-/// Tells cluster members by name which artifacts to delete. `rm` uses it for members that it could not query for cache keys. It includes
-/// the routes' key prefixes, because a member may apply it before loading its routes.
+/// An instruction to delete artifacts by name instead of by cache key. `rm` sends it to the members whose cache keys it could not list. The
+/// routes' key prefixes are included, because a member may apply the instruction before loading its routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamedDiscard {
     /// The IDs of the cluster members that `rm` could not query for cache keys.
     pub members: Vec<u64>,
-    /// The name of the mirrors' preset.
+    /// The type of mirror, given by its preset's name, such as `docker` or `pypi`.
     pub kind: String,
     /// The name of the repository.
     pub repository: String,
@@ -70,7 +70,8 @@ pub struct Revocation {
 impl Purge {
     pub(crate) fn covers(&self, file: &File) -> bool {
         match self {
-            // The same stem without a signature is another file.
+            // A purge of signed links does not cover a file whose URL has no query. That file has the same key prefix, but is a different,
+            // unsigned file.
             Self::Prefix(prefix)
                 if prefix.ends_with(SIGNED_LINK_MARKER) && !file.url.contains('?') =>
             {

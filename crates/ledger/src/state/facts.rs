@@ -52,8 +52,8 @@ impl<T> Facts<T> {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Removes the values for which `is_removed` returns true, except values added by changes that the version vector `copy` does not
-    /// include.
+    /// Removes the values that match `is_removed`, but only if the version vector `copy` includes the change that added them. Values added
+    /// concurrently therefore survive.
     pub(crate) fn remove_known_to(
         &mut self,
         copy: &Position,
@@ -76,7 +76,7 @@ impl<T: Ord + Clone> Facts<T> {
         self.extend(values.into_iter().map(|value| Fact { value, made_by }));
     }
 
-    /// Marks all values as added by `change`, so that they survive a merge with a copy that removed them without having seen `change`.
+    /// Relabels all values as added by `change`. They then survive a merge with a ledger copy that removed them concurrently.
     pub(crate) fn confirm(&mut self, change: ChangeId) {
         for fact in &mut self.0 {
             fact.made_by = change;

@@ -18,7 +18,7 @@ pub struct File {
     pub bytes: u64,
     /// The host and path under which this node serves the file, used to refetch it. The host may be empty.
     pub url: Text,
-    /// How essential the file is to its artifact. This determines whether purging the file releases the artifact's holds.
+    /// How essential the file is to its artifact. This determines whether purging the file ends the artifact's protection from eviction.
     pub role: FileRole,
     /// The parts of the file that a command has confirmed as cached. Only these parts can later count as lost.
     #[serde(default, skip_serializing_if = "FileParts::is_empty")]
@@ -26,7 +26,7 @@ pub struct File {
     /// True if the body is large but cannot be split across members, so each replica must be complete.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_indivisible: bool,
-    /// The tags by which its responses can be purged.
+    /// The tags by which the file's cached responses can be purged.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub purge_tags: BTreeSet<Text>,
     /// A number that reveals whether the cache key was removed and added again. It stays constant while any item or lease uses the key. The
@@ -34,8 +34,8 @@ pub struct File {
     pub generation: Option<u32>,
 }
 
-/// How essential a file is to its item, from least to most essential. Once all files of an item's most essential role have been purged, the
-/// item is no longer protected from eviction.
+/// How essential a file is to its artifact, in ascending order. An artifact loses its protection from eviction once all its files with the
+/// highest role have been purged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FileRole {
@@ -64,8 +64,8 @@ pub struct FileParts {
 }
 
 impl File {
-    /// Returns the file's cache keys, each with the number of body bytes stored under it. If the body is stored by digest, there are two
-    /// keys, and [`Self::key`] counts as 0 bytes.
+    /// Returns the file's cache keys, each with the number of body bytes stored under it. A body that is stored by digest gives two keys:
+    /// [`Self::key`] with 0 bytes, and `blob` with the body's length.
     pub fn keys(&self) -> impl Iterator<Item = (&Text, u64)> {
         let body_key = self.blob.as_ref().unwrap_or(&self.key);
         let name_key = self.blob.as_ref().map(|_| (&self.key, 0));

@@ -22,7 +22,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 256;
 const ITEM_OVERHEAD_BYTES: usize = 32;
 /// The fixed overhead in bytes charged for each string in a history entry.
 const TEXT_OVERHEAD_BYTES: usize = 12;
-/// Entries with more items than this are queued separately from smaller entries, so that they do not push those out of the history.
+/// Maximum number of items in a "small" history entry. Larger entries go into separate queues, so that they cannot push small entries out
+/// of the history.
 const MAX_SMALL_ENTRY_ITEMS: usize = 32;
 
 /// A size-limited audit log of recent ledger changes, for operators.
@@ -63,13 +64,13 @@ pub struct HistoryEntry {
 pub enum HistoryAction {
     /// The items were protected from eviction by a hold.
     Kept,
-    /// The items have come from a bundle or a folder, perhaps with a hold.
+    /// The items were imported from a bundle or a folder, and possibly also protected from eviction.
     Imported,
     /// Tags were moved from another version to the items.
     Moved,
-    /// A command has ended a hold.
+    /// A command released a hold, which had protected the items from eviction.
     Released,
-    /// A hold expired.
+    /// A hold, which had protected the items from eviction, expired.
     Expired,
     /// The items were removed by `rm`.
     Removed,
@@ -101,12 +102,12 @@ pub struct HistoryItem {
     /// The version that the tags previously pointed to, if this entry records a tag move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<Text>,
-    /// The duration of the hold that was set on the item, if any.
+    /// How long the change protected the item from eviction, or `None` if it set no protection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<HoldLength>,
 }
 
-/// For how long a hold was set.
+/// The duration of a hold, which protects an item from eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldLength {
@@ -130,7 +131,8 @@ impl History {
         self.dropped_until_ms
     }
 
-    /// The history's size in units of `ENTRY_OVERHEAD_BYTES`, which is roughly the size of one stored cache key.
+    /// The history's size in units of `ENTRY_OVERHEAD_BYTES`. One unit is about the size of a stored cache key, so the result can be added
+    /// to the ledger's key count.
     pub(crate) fn size(&self) -> usize {
         self.bytes() / ENTRY_OVERHEAD_BYTES
     }
@@ -279,8 +281,8 @@ struct Lane {
 }
 
 impl Lane {
-    /// Ranks this queue for trimming. The queue with the highest value loses entries first. The newest entry's size is excluded, so that a
-    /// large entry does not evict itself.
+    /// Ranks this queue for trimming. The highest-ranked queue loses entries first. The rank is the queue's size without its newest entry,
+    /// so that a large new entry does not evict itself. On a tie, the least recently used queue ranks higher.
     fn trim_priority(&self) -> Option<(usize, Reverse<(u64, ChangeId)>)> {
         let (newest, bytes) = self.entries.back()?;
         Some((self.bytes - bytes, Reverse((newest.order_ms, newest.change))))

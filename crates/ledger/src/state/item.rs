@@ -51,7 +51,7 @@ pub struct Record {
 /// Protects the files of an item from eviction.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Hold {
-    /// On whose behalf the hold was set.
+    /// The owner on whose behalf the item is protected, such as a tag or a lock file.
     pub owner: Owner,
     /// The held item's name, as the operator spelled it.
     pub name: Text,
@@ -142,8 +142,8 @@ impl Item {
             .flat_map(|record| record.aliases.iter().map(|alias| (alias, record.number)))
     }
 
-    /// Whether the item should stay in the ledger. A model imported from a folder stays even without files, so that its name is never
-    /// requested upstream.
+    /// Whether the item should stay in the ledger. It stays while it has files and is protected from eviction, imported or partially
+    /// warmed. A model imported from a local folder stays even without files, so that its name is never requested upstream.
     pub(crate) fn should_retain(&self) -> bool {
         let is_wanted = self.is_held() || self.reason() != RecordReason::Kept;
         self.is_own() || is_wanted && !self.files.is_empty()
@@ -216,8 +216,9 @@ impl Item {
         self.records.add([record], change);
     }
 
-    /// Adds `holds`, replacing existing holds with the same owner. The new holds do not replace each other. Also marks the item's content
-    /// as added by `change`, so that it survives a merge with a copy that removed it.
+    /// Adds `holds` (protections from eviction). Each replaces the item's earlier holds with the same owner, or all earlier holds if its
+    /// owner is `Owner::Exact`. Also relabels the item's content as added by `change`, so that a merge with a concurrent removal does not
+    /// drop it.
     pub(crate) fn set_holds(&mut self, mut holds: Vec<Hold>, change: ChangeId) {
         self.holds.remove(|earlier| {
             let replaces =
@@ -254,8 +255,8 @@ impl Item {
         self.files.add(files, change);
     }
 
-    /// Removes purged files, so that they are neither protected nor refetched. Releases all holds if no file of the item's most essential
-    /// role remains.
+    /// Removes purged files, so that they are neither protected nor refetched. If this removes the last file with the item's highest
+    /// `FileRole`, the whole item loses its protection from eviction.
     pub(crate) fn drop_files(&mut self, is_purged: impl FnMut(&File) -> bool) {
         let highest_role = |files: &Facts<File>| files.values().map(|file| file.role).max();
         let earlier_role = highest_role(&self.files);
@@ -283,7 +284,7 @@ impl Record {
             reason,
             is_own: artifact.is_own,
             aliases: artifact.aliases.iter().map(|alias| Text::from(alias.as_str())).collect(),
-            // All maps of a record have texts as keys, so this cannot fail.
+            // Serialization cannot fail, because every map in a record has string keys.
             json: serde_json::to_string(artifact).unwrap_or_default().into(),
         }
     }

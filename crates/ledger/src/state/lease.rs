@@ -8,7 +8,7 @@ use super::file::File;
 use crate::error::LedgerError;
 use crate::names::Text;
 
-/// Maximum number of purged tags that a lease remembers.
+/// Maximum number of purged tags that a lease remembers. Beyond this limit, the lease treats every tag as purged.
 const MAX_PURGED_TAGS: usize = 1024;
 
 /// The files in use by a running command. `rm` does not delete them while the lease lasts.

@@ -6,7 +6,7 @@ use crate::names::Text;
 /// Maximum number of former paths remembered per route, excluding its original and current paths.
 const MAX_FORMER_PATHS: usize = 8;
 
-/// A route's client-facing path and its origin. The route is still recognized if the operator changes one of the two at a time.
+/// A route's client-facing path and its origin. The ledger recognizes a reconfigured route as long as one of the two is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RouteEnds {
     /// The route's path on the node, including the host if the route has one.
@@ -15,16 +15,16 @@ pub struct RouteEnds {
     pub origin: Text,
 }
 
-/// The origin and path used in a route's cache keys. They are fixed at the route's first keep or import, so that reconfiguring the route
-/// does not change its keys.
+/// The origin and path used in a route's cache keys. They are fixed when the first artifact is kept or imported through the route, so that
+/// reconfiguring the route does not change its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteKeys {
     /// The cache key prefix, as in [`MirrorId::root`](crate::MirrorId::root).
     pub root: Text,
-    /// The path that identifies the route in cache keys that are not shared with other routes.
+    /// The route's path as it appears in cache keys. Only responses that are not shared with other routes have it in their key.
     pub path: Text,
-    /// Paths that the route used to have, most recent first, excluding [`Self::path`]. Documents with links include the route's path in
-    /// their cache keys, so these paths are needed to find older documents.
+    /// The route's earlier paths, most recent first, excluding [`Self::path`]. A document that contains links has the route's path in its
+    /// cache key, so these paths are needed to find documents cached before the route moved.
     pub former_paths: Vec<Text>,
 }
 
@@ -58,8 +58,8 @@ impl Address {
 /// A mirror's cache key prefix and the addresses of its routes.
 type Mirror<'a> = (&'a Text, Vec<&'a Address>);
 
-/// Chooses the [`RouteKeys`] for each route. Different origins never share a key prefix, and different routes never share a key path,
-/// because they would serve each other's responses.
+/// Chooses the [`RouteKeys`] for each route. Each origin gets a distinct key prefix, and each route a distinct key path. Otherwise routes
+/// could serve each other's responses.
 pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<RouteKeys> {
     let mut inherited: Vec<(Option<&Text>, Option<&Address>)> = Vec::new();
     for route in routes {
@@ -113,7 +113,7 @@ fn inherited_keys<'a>(
             .iter()
             .flat_map(|(root, addresses)| addresses.iter().map(move |address| (*root, *address)))
     };
-    // Merged ledgers may have several mirrors for one route.
+    // After a ledger merge, several mirrors may match one route. Prefer the mirror whose key prefix equals the route's origin.
     let find = |is_such: &dyn Fn(&RouteEnds) -> bool| {
         addresses()
             .filter(|(_, address)| is_such(&address.ends))

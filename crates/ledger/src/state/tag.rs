@@ -18,8 +18,8 @@ pub struct TagEntry {
     pub signature: Option<Text>,
     /// The cache key prefixes of the requests that resolve this tag. Purging any of them removes the tag.
     pub keys: BTreeSet<Text>,
-    /// When the tag was set, in milliseconds since the Unix epoch. It is compared with the time of the last upstream response, and is not
-    /// used to order the entries.
+    /// When the tag was set, in milliseconds since the Unix epoch. Used to decide whether this entry or the last upstream response is
+    /// newer. It does not determine the order of the entries.
     pub time_ms: u64,
 }
 
@@ -62,14 +62,15 @@ impl TagHistory {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Merges the tag history `theirs` into this history, preserving the order within each. A new entry from `theirs` is placed before the
-    /// local entries that the other copy had not seen, so local changes win conflicts.
+    /// Merges the tag history `theirs` into this one, preserving the order within each. If both sides moved the tag concurrently, the local
+    /// entries are placed last, so the local change wins.
     pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
         let ours = std::mem::take(&mut self.0);
         let our_places: BTreeMap<_, _> = ours.iter().zip(0..).collect();
         let last_known_before =
             |end: usize| ours[..end].iter().rposition(|fact| sides.theirs.has(fact.made_by));
-        // An entry sorts by the one of ours that it follows, and then by its place among theirs.
+        // Each entry's sort key is `(index in ours, index in theirs)`. A new entry from `theirs` takes the index of the local entry that it
+        // follows.
         let mut merged = Vec::new();
         let mut is_shared = vec![false; ours.len()];
         let mut follows = last_known_before(ours.len());

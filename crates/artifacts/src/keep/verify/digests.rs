@@ -18,7 +18,7 @@ use crate::keep::service::Keeps;
 /// The slowest expected hashing speed of a member, in bytes per second. Used to compute request timeouts.
 const MIN_HASH_BYTES_PER_SEC: u64 = 4 << 20;
 
-/// A callback that receives the number of bytes of a file that have been read. The number may fall, because several copies are read.
+/// A callback that reports how many bytes of a file have been read. The count starts over each time the file is reread from another copy.
 pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
 
 pub(super) struct PartReader<'a> {
@@ -28,7 +28,8 @@ pub(super) struct PartReader<'a> {
     pub(super) lacks_member: bool,
 }
 
-/// The result of comparing replicas with their digest. Members are named by their IDs.
+/// The result of checking a body's replicas against the expected digest: the indices of the corrupt slices by member ID, and the IDs of the
+/// members whose replica could not be read.
 #[derive(Debug, Default)]
 pub(super) struct DigestFindings {
     pub(super) wrong_parts: BTreeMap<u64, Vec<u64>>,
@@ -66,11 +67,13 @@ pub(super) async fn compare(
         order.rotate_left(1);
     }
     let Some(first) = wrong_readings.first() else { return findings };
-    // Other copies of some parts may still make a sound body with the rest.
+    // No read matched the digest. If a slice has differing copies, or may have one on a member that did not report, an untried combination
+    // of copies could still match.
     let has_other_parts = first.parts.len() > 1
         && (reader.lacks_member
             || wrong_readings.iter().any(|other| !other.fingerprints().eq(first.fingerprints())));
-    // These may be the only copies, so a fault of one read must not cost them.
+    // Confirm the mismatch with a second read before reporting the replicas as corrupt. They may be the only copies, so a transient read
+    // fault must not get them deleted.
     if has_other_parts
         || !findings.unreadable.is_empty()
         || reader.read_body(sources, hasher).await.as_ref() != Ok(first)

@@ -13,7 +13,7 @@ use crate::keep::stored::{StoredStem, locate_file, stored_parts};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
 
-/// A callback that filters a list of versions to those that clients can pull while the origin is unavailable.
+/// A callback that takes a list of versions and returns the complete ones, which clients can pull even while the origin is unavailable.
 pub(crate) type CompleteAmong<'a> =
     dyn Fn(Vec<ItemId>) -> BoxFuture<'a, BTreeSet<ItemId>> + Sync + 'a;
 
@@ -22,7 +22,8 @@ pub(crate) type CompleteAmong<'a> =
 pub(super) struct ItemDamage {
     /// The name under which the damaged item is kept, as shown to operators.
     pub(super) name: Text,
-    /// The lost files. The flag is `true` if the file's blob is missing, and `false` if the response under its URL key is missing.
+    /// The lost files, each with a flag that says which part is missing: `true` for the blob (the body stored under its digest), `false`
+    /// for the response stored under the file's URL.
     pub(super) lost: Vec<(File, bool)>,
     /// The files that no configured route serves any more. They may still be in the cache.
     pub(super) unrouted: Vec<File>,
@@ -31,7 +32,7 @@ pub(super) struct ItemDamage {
     pub(super) is_complete: bool,
 }
 
-/// The current purge tags of the kept files whose tags differ from the ledger's, keyed by cache key.
+/// Updates for the ledger: maps a kept file's cache key to its current purge tags, if the ledger lists different tags.
 type NewTags = BTreeMap<Text, BTreeSet<Text>>;
 
 impl ItemDamage {

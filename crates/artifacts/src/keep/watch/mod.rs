@@ -1,4 +1,4 @@
-//! The one loop that watches kept files.
+//! The background loop that monitors kept (eviction-protected) files and repairs losses.
 //!
 //! ```text
 //!   circumstances, edited items --> the plan --> jobs, side by side --> outcomes --> the plan --> health
@@ -11,7 +11,7 @@
 //! | `refetch.rs` | fetches lost files from their origins |
 //! | `report.rs` | what health says about them |
 //!
-//! No job waits for another one, so a slow origin or a long copy delays no report.
+//! The jobs run concurrently, so a slow origin or a long copy does not delay the health report.
 mod census;
 mod plan;
 mod refetch;
@@ -102,7 +102,7 @@ async fn run_job(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJo
         }
         WatchJob::Scrub => {
             let listing = keeps.scrubber.run_round(keeps.held_stems()).await;
-            // A member's passes do this.
+            // Only a standalone node deletes obsolete slices here. On a cluster member, the replication passes delete them.
             if listing.is_ok() && keeps.cluster().is_none() {
                 census::drop_replaced_slices(keeps).await;
             }

@@ -25,8 +25,8 @@ const WORK_TIME_DIVISOR: u32 = 100;
 const REPORT_TIME_PER_ITEM: Duration = Duration::from_micros(10);
 /// How often a member asks the other members for their lists of lost files.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// Limits background traffic in an idle cluster: a periodic job contacts at most this many members per base interval, on average. Larger
-/// clusters therefore run the job less often.
+/// The number of members that a periodic job may call per interval in an idle cluster. In a larger cluster the interval is lengthened, so
+/// that the average rate of calls stays within this limit.
 const CALLS_PER_INTERVAL: usize = 4;
 /// How long the set of reachable members must be stable before lost files are refetched. Long enough that a member's restart triggers no
 /// downloads.
@@ -53,7 +53,8 @@ pub(super) struct WatchInputs {
     pub(super) is_polled: bool,
 }
 
-/// The state of the disks, routes and members. Any change to this state can make any kept file unavailable or available again.
+/// The state of the disks, routes and cluster members. A change to this state can affect the availability of any kept file, so it triggers
+/// a full scan for lost files.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct SiteConditions {
     /// A number that changes whenever a disk is added or removed.
@@ -109,8 +110,8 @@ pub(super) struct WatchPlan {
     census: Schedule,
     /// The ledger items that the next scan for lost files must cover.
     unsure: ItemSelection,
-    /// Whether the cache has stored objects since the last scan. They may replace lost files, so the next scan rechecks the incomplete
-    /// items.
+    /// Whether the cache has stored objects since the last scan for lost files. A lost file may be among the new objects, so the next scan
+    /// rechecks the incomplete items.
     has_new_stores: bool,
     damaged: BTreeMap<ItemId, Trouble>,
     /// The retry queue for refetching damaged items, ordered by time. An entry is stale unless its time equals `next_attempt` in the item's
@@ -129,8 +130,8 @@ pub(super) struct WatchPlan {
     scrub: Schedule,
     /// The backoff after a failed scrub round. It doubles up to [`MAX_ROUND_TIME`].
     scrub_pause: Duration,
-    /// Identifies the set of disks at the last cleanup of obsolete body slices. The cleanup runs again when [`SiteConditions::disks`]
-    /// differs.
+    /// The value of [`SiteConditions::disks`] when obsolete body slices were last cleaned up. The cleanup runs again when that value
+    /// changes, which means that a disk was added or removed.
     tidied_disks: Option<u64>,
     is_tidying: bool,
 }
@@ -155,7 +156,8 @@ struct Trouble {
 impl WatchPlan {
     pub(super) fn new(now: Instant, seen: WatchInputs, has_had_one_disk: bool) -> Self {
         let at_once = Schedule { earliest: Some(now), latest: now };
-        // Files that arrive later were just written, so reading them at once would only test the memory of the disk.
+        // Scrub soon after startup only if the node already protects files. Files that arrive later are freshly written, so reading them
+        // right away would only test the disk's own cache.
         let first_scrub = now + if seen.protects_any { FIRST_SCRUB_DELAY } else { MAX_ROUND_TIME };
         Self {
             scrub: Schedule { earliest: Some(now), latest: first_scrub },
@@ -184,7 +186,8 @@ impl WatchPlan {
         let has_new_surroundings = earlier.surroundings != self.seen.surroundings;
         let has_new_members = earlier.surroundings.answering != self.seen.surroundings.answering;
         if let Some((id, is_cancelled)) = &mut self.refetch {
-            // It must not store a file that a purge has dropped.
+            // Cancel the running refetch if the members or its item have changed. The change may be a purge, and the refetch must not store
+            // a purged file again.
             *is_cancelled |= has_new_members || edited.contains(id);
         }
         if has_new_members || !edited.is_empty() {
@@ -224,7 +227,8 @@ impl WatchPlan {
             && now >= self.last_change + MIN_PERIODIC_INTERVAL
     }
 
-    /// Scales `interval` with the cluster size, for a job that calls all members. Returns `interval` unchanged unless this member is idle.
+    /// Lengthens the `interval` of a job that calls all members, to limit background traffic in a large cluster. Returns `interval`
+    /// unchanged unless this member is idle.
     fn scale_interval(&self, now: Instant, interval: Duration) -> Duration {
         let members = self.seen.surroundings.answering.as_ref().map_or(0, Vec::len);
         let factor = members.saturating_sub(1).div_ceil(CALLS_PER_INTERVAL).max(1);
@@ -261,7 +265,8 @@ impl WatchPlan {
             jobs.push(WatchJob::Census(std::mem::take(&mut self.unsure)));
         }
         jobs.extend(self.begin_refetch(now));
-        // It would only repeat the work of the passes for which an operator waits.
+        // A change triggers no replication pass while an operator's command requests its own passes (`is_polled`), because that would
+        // duplicate their work.
         if is_member && self.replicas.begin_if_due(now, self.has_reason_to_replicate && !is_polled)
         {
             if std::mem::take(&mut self.has_reason_to_replicate) {
@@ -300,7 +305,7 @@ impl WatchPlan {
                     now + MAX_BACKOFF.min(INITIAL_BACKOFF * (1 << trouble.attempts.count.min(16)));
                 trouble.attempts = attempts;
                 self.next_attempts.insert((trouble.next_attempt, id.clone()));
-                // The census tells health, for many items at a time.
+                // Queue the item for the next scan, which updates the health report for many items at once.
                 self.unsure.add(ItemSelection::Only([id].into()));
             }
             JobOutcome::Cancelled => self.refetch = None,
@@ -391,8 +396,8 @@ impl WatchPlan {
 }
 
 impl Schedule {
-    /// If the job is due, marks it as running and returns `true`. With `has_reason`, the job is due from `earliest` on, without waiting for
-    /// `latest`.
+    /// If the job is due, marks it as running and returns `true`. The job is normally due at `latest`. If a change has triggered it
+    /// (`has_reason`), it is due at `earliest`.
     fn begin_if_due(&mut self, now: Instant, has_reason: bool) -> bool {
         let is_wanted = has_reason || now >= self.latest;
         self.earliest.take_if(|earliest| is_wanted && now >= *earliest).is_some()

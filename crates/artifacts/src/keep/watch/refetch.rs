@@ -9,7 +9,8 @@ use crate::keep::stored::{StoredStem, locate_file};
 
 /// Maximum number of failed requests in one attempt to refetch an item. The remaining files are left for the next attempt.
 const MAX_FAILURES: usize = 64;
-/// The number of consecutive refetch attempts after which a warning is logged, if the downloads succeed but the files are still not stored.
+/// A warning is logged after this many consecutive refetch attempts if the downloads succeed but the files are still missing from the
+/// cache.
 const MAX_SILENT_ATTEMPTS: u32 = 4;
 
 /// The retry state for refetching the lost files of one kept item.
@@ -62,8 +63,8 @@ pub(super) async fn attempt(
     RefetchAttempts { has_failed: true, has_warned: true, ..attempts }
 }
 
-/// Downloads from the origin the files in `stems` that no member has. Skips files for which `is_duty` returns `false`, because another
-/// member is responsible.
+/// Downloads the files in `stems` from their origins, unless some member still has them. `is_duty` tells whether this node is responsible
+/// for a file's key. Other files are skipped.
 pub(in crate::keep) async fn refetch(
     keeps: &Keeps,
     mut stems: Vec<StoredStem<'_>>,
@@ -71,7 +72,8 @@ pub(in crate::keep) async fn refetch(
 ) -> RefetchOutcome {
     let mut outcome = RefetchOutcome::Needless;
     let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return outcome };
-    // The census may be older than a purge, or than the return of a member.
+    // Check that the files are still protected and still lost. Since the scan, a purge may have removed them, or a member with a copy may
+    // have returned.
     stems.retain(|stored| keeps.ledger.read().claim(stored.stem).is_some());
     let lost = keeps.lost_everywhere(stems).await;
     let routes = keeps.routes();

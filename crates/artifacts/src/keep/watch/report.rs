@@ -21,7 +21,8 @@ pub(super) fn loss_of(
         if let Some(pointer) =
             locate_file(routes, file).filter(|place| !is_blob && place.is_pointer())
         {
-            // Otherwise its branch or tag may only have moved on.
+            // The missing response for a branch or tag counts as a loss only if the refetch failed or the node is offline. In other cases
+            // the branch or tag may simply have moved to another version.
             lacks_pointer |= is_unfetched || pointer.is_offline();
         } else {
             let bytes = files.entry(body_key(file)).or_default();

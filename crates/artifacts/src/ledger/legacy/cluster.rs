@@ -48,8 +48,8 @@ impl LegacyRecords {
         }
     }
 
-    /// Whether the cache's legacy keeps came from a cluster other than `cluster`. Such keeps were never in this cluster's Raft log, so
-    /// their absence there must not be taken for a release.
+    /// Whether the cache's legacy keeps came from a cluster other than `cluster`. If so, they were never in this cluster's Raft log, so
+    /// their absence from the log does not mean that they were deleted.
     pub(in crate::ledger) fn is_from_other_cluster(&self, cluster: Option<&str>) -> bool {
         self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
     }

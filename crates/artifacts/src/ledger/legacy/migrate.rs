@@ -39,7 +39,8 @@ pub(in crate::ledger) fn migrate<'a>(
     let mut additions = Vec::new();
     for keep in keeps {
         let recorded = by_name.get(&normalize_name(&keep.name)).map_or(&[][..], Vec::as_slice);
-        // Several mirrors may have the version, and the files of a package may lie on another server.
+        // If several mirrors have this version, prefer the mirror whose key prefix matches the kept paths. Fall back to the first, because
+        // a package's files may be hosted on another server.
         let is_at_mirror =
             |record: &&&ShelfRecord| keep.paths.keys().any(|stem| stem.starts_with(&record.root));
         let record = recorded.iter().find(is_at_mirror).or(recorded.first());
@@ -82,7 +83,8 @@ pub(in crate::ledger) fn migrate<'a>(
             addresses: addresses.into_iter().collect(),
             preconditions: Vec::new(),
         };
-        // Only its limit on keys could refuse that, which is four times what an earlier release has allowed.
+        // Ignore the result. The change can only fail by exceeding the ledger's key limit, which is four times the limit of earlier
+        // releases.
         drop(ledger.apply(Change {
             stamp: Stamp { time_ms, ..Stamp::default() },
             action: Action::Commit(None, command),

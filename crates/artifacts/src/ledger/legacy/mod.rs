@@ -1,7 +1,8 @@
 //! Reads the data of releases that predate the ledger: keeps, and shelves (per-repository lists of artifact records).
 //!
-//! Each is a keep of the cache whose note is a JSON record. In a cluster, the log has the records too. A cache with such keeps must open
-//! in every later release, so `notes.rs`, `record.rs` and `migrate.rs` stay. `cluster.rs` serves a rolling upgrade.
+//! Both are stored as durable cache entries whose `note` field holds a JSON record. A cluster also has the records in its Raft log. Every
+//! later release must be able to open such a cache, so `notes.rs`, `record.rs` and `migrate.rs` are permanent. `cluster.rs` supports
+//! rolling upgrades.
 mod cluster;
 mod migrate;
 mod notes;

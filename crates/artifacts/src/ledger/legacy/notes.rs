@@ -47,7 +47,7 @@ impl LegacyNotes {
             self.secrets = secrets;
         }
         self.cluster = self.cluster.take().or(cluster);
-        // A member of a release without shelves has dropped their content.
+        // Skip empty shelves (lists of artifact records). A member whose release predates shelves stored them without their content.
         if !record.is_shelf() || !record.artifacts.is_empty() {
             self.records.push((Arc::new(record), source.map(|source| source.digest)));
         }

@@ -31,7 +31,7 @@ pub(in crate::ledger) struct KeepRecord {
     /// The artifact records of one repository. Empty unless this keep is a [shelf](SHELF_PREFIX).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) artifacts: Vec<ShelfRecord>,
-    /// The branches and tags of the versions in `artifacts`, keyed by the cache key of their URL, so that a purge can find them.
+    /// Maps the cache key of a branch's or tag's URL to that branch or tag, so that a purge of the key can remove it from `artifacts`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) pointers: BTreeMap<String, ShelfPointer>,
 }
@@ -68,28 +68,28 @@ pub(super) struct KeptPath {
     /// The length of the body, or 0 if that is not known.
     pub(super) bytes: u64,
     pub(super) is_document: bool,
-    /// Which part of the response has been seen in the cache. Repair refetches only this part, so that it does not duplicate a download
-    /// that `warm` has yet to finish.
+    /// Which part of the response is known to have been cached. Repair refetches only that part, because the `warm` command may still be
+    /// downloading the rest.
     pub(super) stored: StoredPart,
     /// Whether the blob has been seen in the cache.
     pub(super) has_blob: bool,
     /// Whether the body is large but cannot be split across members, so that each replica must be complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_indivisible: bool,
-    /// A number chosen when the path is added to the keep. A purge removes the path, so an unchanged generation proves that the path was
-    /// not purged in between.
+    /// A number assigned when the path is added to the keep. A path that is purged and added again gets a new number, so an unchanged
+    /// number proves that the path was not purged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) generation: Option<u32>,
     /// The purge tags of the path's responses. They let a tag purge find the path even while its disk or member is unreachable.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) tags: BTreeSet<String>,
-    /// Whether a purge by tag has run while this path had no `generation`. Such old paths may have incomplete `tags`, so the purge may have
-    /// covered the path unnoticed.
+    /// Whether a purge by tag may have covered this path unnoticed. Set if such a purge runs while the path has no `generation`, because a
+    /// path that old may not list all its `tags`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_met_tag_purge: bool,
 }
 
-/// Matches the kept paths that a set of purges affects, wholly or in part.
+/// The key prefixes, keys and tags of a set of purges. Used to test whether the purges affect a kept path, wholly or in part.
 #[derive(Debug, Default)]
 pub(super) struct PurgedStems {
     prefixes: Vec<String>,
@@ -140,7 +140,8 @@ impl KeepRecord {
             let ended: HashSet<_> =
                 ended.map(|(_, pointer)| (&pointer.root, &pointer.tag)).collect();
             let mut rest = self.clone();
-            // Only `rm` gives the name of an own model back to its service.
+            // Models imported from local folders survive even a purge of everything. Only `rm` removes them, and lets their names resolve
+            // to the upstream service again.
             rest.artifacts.retain(|record| {
                 record.artifact.is_own || !purged.prefixes.iter().any(String::is_empty)
             });

@@ -1,7 +1,7 @@
-//! The steps of `--keep`.
+//! Implements `warm --keep`, which fetches files and protects them from eviction.
 //!
-//! The files are fetched under a *lease*, which protects them for a few minutes at a time. The keeps are made only once all is
-//! stored. So a run that fails never touches an earlier keep, and the lease of a run that is killed ends by itself.
+//! During the download, a renewable *lease* protects the files for a few minutes at a time. The lasting keeps are created only once every
+//! file is stored. A failed run therefore never changes an earlier keep, and a killed run's lease expires by itself.
 use std::collections::HashSet;
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ pub(super) struct KeepLease<'a> {
 }
 
 impl Warming<'_> {
-    /// Runs `warm --keep`: fetches all targets, and keeps either all of them or none. With [`KeepTime::Release`], releases them instead.
-    /// Completing `stop` cancels the download phase, and has no effect during the other phases.
+    /// Runs `warm --keep`: fetches all targets, and protects either all or none of them from eviction. [`KeepTime::Release`] ends their
+    /// protection instead. The future `stop` cancels the run, but only during the download phase.
     #[inline(never)]
     pub fn run_keeping<'a>(
         &'a mut self,
@@ -56,7 +56,8 @@ impl Warming<'_> {
                 () = stop => Err(WarmError::Stopped),
                 fetched = self.fetch_with_lease(&lease) => fetched,
             };
-            // The node finishes a request whose sender leaves, so a stop from here on could not prevent the keeps.
+            // Ignore `stop` from here on. The node completes a request even if its client disconnects, so cancelling could not prevent the
+            // keeps.
             let result = match fetched {
                 Ok(()) => self.keep_all(&lease, keep_ms).await,
                 failed => failed,
@@ -69,13 +70,15 @@ impl Warming<'_> {
     }
 
     async fn fetch_with_lease(&mut self, lease: &KeepLease<'_>) -> Result<(), WarmError> {
-        // This refusal goes first, because the size that it names also holds the files.
+        // Take the lease before `fetch` checks the sizes. If space is short, the lease's error suggests a cache size that satisfies both
+        // checks.
         self.renew(lease).await?;
         let request = self.lease_request();
         let renewing = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
-                // The renewal after the download reports a failure that lasts.
+                // If the renewal fails, try again with the full file list and ignore the result. The renewal after the download reports a
+                // persistent failure.
                 if lease.renew(LeaseRequest::default()).await.is_err() {
                     drop(lease.renew(request.clone()).await);
                 }
@@ -124,7 +127,8 @@ impl Warming<'_> {
         let keeps = if self.options.with_needed { self.with_owners(&keeps) } else { keeps };
         let request = KeepRequest { host: self.host(), keeps, lease: *lease.id.lock() };
         let mut kept = lease.keeper.make(request).await?.keeps;
-        // A branch and its commit are one keep, and all its rows are the same.
+        // Remove duplicates. Targets that resolve to the same version, such as a branch and its commit, share one keep and get identical
+        // summaries.
         kept.sort_by(|keep, other| keep.name.cmp(&other.name));
         kept.dedup_by(|keep, other| keep.name == other.name);
         for warning in kept.iter().filter_map(KeepSummary::warning) {
@@ -149,8 +153,8 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// Returns the keeps to create: each target that the user named, followed by its dependencies, with that target recorded as their
-    /// owner.
+    /// Returns the keeps to create, given one entry per target in `keeps`. Each target that the user named is followed by its dependencies,
+    /// which are marked as kept on that target's behalf.
     fn with_owners(&self, keeps: &[WantedKeep]) -> Vec<WantedKeep> {
         let mut all = Vec::new();
         for (at, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_named) {
@@ -260,7 +264,7 @@ fn keep_name(target: &WarmTarget) -> String {
 
 /// Builds the error for releasing a target that is not kept. For an artifact name, the message lists the repository's kept versions.
 fn not_kept_error(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
-    // Advice to name a version would end the holds of other locks.
+    // For a package from a lock file, do not advise releasing the exact version, because that would also release it for other lock files.
     if lock_of(target).is_some() {
         let reason = "has no keep to release for this lock file; it was released or removed before, or another lock file has kept it";
         return WarmError::unusable(&target.to_string(), reason);
