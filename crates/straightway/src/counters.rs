@@ -85,7 +85,7 @@ pub(crate) struct ThreadCounters {
     pub(crate) aborted_responses: AtomicU64,
     pub(crate) tls_failures: AtomicU64,
     pub(crate) top: HottestUrls,
-    /// The counters of requests handled by routes.
+    /// Counters for proxied requests, by route, cache result and status.
     served: ServedCounters,
 }
 
@@ -117,17 +117,17 @@ impl ThreadCounters {
         bump(&self.cuts[cut as usize], 1);
     }
 
-    /// Counts a request handled by a route.
+    /// Counts a proxied request under its route and its cache result, such as hit or miss.
     pub(crate) fn count_served(&self, outcome: RouteOutcome) {
         self.served.count_request(outcome);
     }
 
-    /// Counts bytes that were sent to the client of a request handled by a route.
+    /// Counts the `bytes` sent in response to a proxied request, under its route and cache result.
     pub(crate) fn count_served_bytes(&self, outcome: RouteOutcome, bytes: u64) {
         self.served.count_sent(outcome, bytes);
     }
 
-    /// Adds this thread's counters for routed requests to `total`.
+    /// Adds this thread's counters for proxied requests to `total`.
     pub(crate) fn add_served_to(&self, total: &mut ServedStats) {
         self.served.add_to(total);
     }
@@ -143,7 +143,8 @@ impl ThreadCounters {
             *sum += read(counter);
         }
         total.latency_sum_ns += read(&self.latency_sum_ns);
-        // Closed first: a connection that closes in between is then counted as open, never as minus one.
+        // Read `closed` before `accepted`. In the other order, a connection that opens and closes between the two reads could make the
+        // number of open connections negative.
         total.connections_closed += read(&self.closed);
         total.connections_accepted += read(&self.accepted);
         let [idle, header, stalled, revoked] = &self.cuts;

@@ -1,8 +1,8 @@
 //! The sockets of ended connections whose clients have not acknowledged all bytes yet.
 //!
-//! The kernel goes on sending after a socket is closed, but the network of a container ends with its process. The client then gets neither
-//! the rest nor a reset, and hangs. A closed socket also discards its queue if the client sends anything. So the node keeps such sockets
-//! open, and waits for them when it stops.
+//! The kernel normally goes on sending queued data after a socket is closed, but that fails in two cases. In a container, the network
+//! disappears when the process exits, so the client gets neither the data nor a reset, and hangs. A closed socket also discards its queue
+//! if the client sends anything. The node therefore keeps such sockets open, and waits for them at shutdown.
 use std::io::{self, Read as _};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -17,7 +17,8 @@ use tokio::sync::Notify;
 /// Maximum number of closing sockets that a running node holds open until their data is delivered. Further sockets are closed at once,
 /// which leaves delivery to the kernel.
 const MAX_SOCKETS: usize = 4096;
-/// Limits the sockets held open for delivery to `open file limit / FILES_PER_SOCKET`.
+/// The open file limit is divided by this number to cap the sockets that wait for their data to be acknowledged. They can thus use at most
+/// an eighth of the file descriptors.
 const FILES_PER_SOCKET: u64 = 8;
 /// Interval for polling the sockets' send queues. The kernel has no event for an empty send queue.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,8 +49,8 @@ impl PendingDeliveries {
         }
     }
 
-    /// Whether another socket may be added while the node is running. During shutdown all sockets are added regardless, bounded by the
-    /// connection limit.
+    /// Whether the list has room for another socket. Callers skip this check during shutdown, when the connection limit already bounds the
+    /// number of sockets.
     pub(crate) fn has_capacity(&self) -> bool {
         self.pending.lock().len() < self.capacity
     }
@@ -106,7 +107,7 @@ impl PendingDeliveries {
 
     /// Closes the sockets that have finished or have made no progress for `send_timeout`. Returns the number of sockets still open.
     fn close_finished(&self, send_timeout: Duration) -> usize {
-        // Taken out, so that no network thread waits for these system calls.
+        // Move the sockets out of the mutex, so that network threads do not wait for the lock during the system calls below.
         let mut checked = std::mem::take(&mut *self.pending.lock());
         checked.retain_mut(|delivery| delivery.check_still_sending(send_timeout));
         let mut pending = self.pending.lock();
@@ -138,7 +139,7 @@ struct Delivery {
 
 impl Delivery {
     fn check_still_sending(&mut self, send_timeout: Duration) -> bool {
-        // Unread bytes would turn the close into a reset.
+        // Read and discard incoming data, because closing a socket with unread data sends a TCP reset.
         let mut received = (&self.tcp).take(MAX_DISCARD_BYTES);
         while matches!(received.read(&mut [0; 4096]), Ok(1..)) {}
         let queued_bytes = unacknowledged_bytes(self.tcp.as_fd());
@@ -146,7 +147,7 @@ impl Delivery {
             self.queued_bytes = queued_bytes;
             self.progressed = Instant::now();
         }
-        // A socket that was reset has no peer.
+        // `peer_addr` fails after a connection reset, so it detects a client that is gone.
         queued_bytes > FIN_BYTES
             && self.tcp.peer_addr().is_ok()
             && self.progressed.elapsed() < send_timeout
@@ -163,7 +164,8 @@ mod tests {
 
     use super::*;
 
-    /// Ends a connection whose queue is full. Returns its client, and the number of bytes that were sent.
+    /// Fills the send queue of a new connection and adds its server side to `deliveries`. Returns the client's socket and the number of
+    /// bytes written.
     fn end_connection(deliveries: &PendingDeliveries) -> (TcpStream, usize) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");

@@ -1,4 +1,4 @@
-//! A client for a node's feed. It reconnects and resumes automatically, and reads events without copying them.
+//! A client for a node's event feed. It reconnects and resumes automatically, and reads events without copying them.
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,8 @@ pub struct FeedClient {
     registry: Arc<TypeRegistry>,
     pool: BufferPool,
     encoding: Encoding,
-    /// Whether the client has fallen back to JSON, because the node's rkyv messages were incompatible or unreadable.
+    /// Whether the client has fallen back to JSON because the node's binary (rkyv) format is foreign to this build: a message had a
+    /// different layout or could not be decoded.
     foreign: bool,
     link: Option<Link>,
     place: FeedPosition,
@@ -132,8 +133,8 @@ impl FeedClient {
         self.with_encoding(Encoding::Json)
     }
 
-    /// Sets the idle timeout after which the connection counts as lost. The client sends a ping after half the timeout. The default is one
-    /// minute.
+    /// Sets how long the node may stay silent before the connection counts as lost. The client sends a ping after half of this time. The
+    /// default is one minute.
     #[must_use]
     pub fn with_silence(mut self, silence: Duration) -> Self {
         self.silence = silence;
@@ -145,8 +146,8 @@ impl FeedClient {
         self.reconnects
     }
 
-    /// Returns `(epoch, offset of the next event)`, from which a new subscription can resume. The epoch identifies the current run of the
-    /// node's feed. Each value is `None` until it is known.
+    /// Returns the client's position in the feed as `(epoch, offset of the next event)`. A new subscription can resume from there. The
+    /// epoch changes when the feed restarts. Each value is `None` until it is known.
     pub fn place(&self) -> (Option<u64>, Option<u64>) {
         (self.place.epoch, self.place.next)
     }
@@ -191,9 +192,9 @@ impl FeedClient {
         }
     }
 
-    /// Changes the subscription. If `wanted` has a start position, the client reconnects, so that in-flight events are not mistaken for the
-    /// requested events. Does not wait for the reply. If the node rejects the subscription, [`Self::next`] returns the error, and the
-    /// caller must subscribe again.
+    /// Replaces the subscription with `wanted`, without waiting for the node's reply. If the node rejects it, [`Self::next`] returns the
+    /// error, and the caller must subscribe again. If `wanted` has a start position, the client reconnects, so that in-flight events of the
+    /// old subscription are not mistaken for events of the new one.
     pub async fn subscribe(&mut self, wanted: Subscribe) -> Result<(), ClientError> {
         self.wanted = wanted;
         if self.wanted.from.is_some() {
@@ -214,7 +215,7 @@ impl FeedClient {
             Frame::binary(envelope.encode(&self.pool).map_err(ClientError::Codec)?.freeze())
         };
         if !matches!(timeout(self.silence, link.socket.send(frame)).await, Ok(Ok(()))) {
-            // The next connection will request it.
+            // The send failed, so drop the connection. The client requests the new subscription when it reconnects.
             self.on_disconnect();
         }
         Ok(())
@@ -298,7 +299,7 @@ impl FeedClient {
             Err(_) => {
                 Err(ClientError::Silent { authority, what: "answered", seconds: at_most.as_secs() })
             }
-            // The node explains a refusal only in the answer to a plain request.
+            // The WebSocket handshake error does not include the node's explanation. Repeat the request as a plain GET to read it.
             Ok(Err(error)) => {
                 let reason = error.to_string();
                 let reply =
@@ -355,7 +356,8 @@ impl FeedClient {
             return Ok(refused.map_or(Said::Nothing, |why| Said::Refused(why.as_str().to_owned())));
         }
         let payload = if header.flags.has(Flags::ZSTD) {
-            // The caller may keep the message, so the buffer must not be larger than needed.
+            // Size the buffer to fit the decompressed payload. The caller may hold on to the message, so a larger buffer would waste
+            // memory.
             let len = plain_len(&message[HEADER_BYTES..]).unwrap_or(MAX_DECOMPRESSED_BYTES);
             let mut plain = self.pool.acquire(len.clamp(1, MAX_DECOMPRESSED_BYTES))?;
             EVENTS.decompress(&message[HEADER_BYTES..], &mut plain)?;

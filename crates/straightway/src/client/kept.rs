@@ -1,4 +1,4 @@
-//! One connection for many consecutive requests.
+//! A keep-alive connection to a node, for sending many requests one after another.
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full};
@@ -11,7 +11,7 @@ use crate::boxed;
 /// Maximum number of bytes retained from the body of an error response.
 const MAX_ERROR_BODY_BYTES: usize = 4096;
 
-/// A reusable connection to a node. It cannot be used after an error.
+/// A keep-alive connection to a node. It cannot be reused after an error.
 #[derive(Debug)]
 pub struct Kept {
     authority: String,
@@ -41,7 +41,7 @@ impl Client {
         let made = Builder::new().writev(true).handshake(TokioIo::new(io)).await;
         let (sender, connection) = made.map_err(broken)?;
         boxed::spawn(async move {
-            // An error of the connection also fails the current request, which reports it.
+            // Ignore the result. A connection error also fails the request in progress, and is reported there.
             drop(connection.await);
         });
         let header = |_| ClientError::Header { what: "host or token" };

@@ -7,7 +7,7 @@ use straightway_codec::{
     Archived, Codec, CodecError, Flags, Header, RkyvCodec, TypeRegistry, WireType, type_id,
 };
 
-/// A message as it was received.
+/// A message from the node's event feed, in the form in which it arrived: an rkyv archive or JSON.
 #[derive(Debug, Clone)]
 pub struct FeedMessage(pub(super) MessageForm);
 
@@ -17,7 +17,7 @@ pub(super) enum MessageForm {
     Text(serde_json::Value),
 }
 
-/// A view of a message.
+/// A borrowed view of the content of a feed message.
 pub enum FeedView<'a> {
     /// An event about an object, or a purge.
     Event(&'a Archived<Event>),

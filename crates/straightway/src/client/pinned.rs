@@ -41,7 +41,8 @@ impl ServerCertVerifier for Pinned {
         if self.chain.iter().any(|listed| listed[..] == end_entity[..]) {
             return Ok(ServerCertVerified::assertion());
         }
-        // The file was renewed a moment ago, or a flag of the node names another one.
+        // Fall back to the system's trust store. The node may be serving another certificate because the file was just renewed, or because
+        // a command-line flag gave the node a different file.
         let system = Verifier::new(Arc::new(ring::default_provider()))
             .map_err(|_| CertificateError::UnknownIssuer)?;
         system.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)

@@ -28,7 +28,8 @@ impl FeedPosition {
         Self { epoch: wanted.epoch, next: wanted.from, ahead: BTreeSet::new() }
     }
 
-    /// Records an event. Returns whether it is new.
+    /// Records that the event at `offset` was received, and returns `false` if it is a duplicate. An `urgent` event can arrive out of
+    /// order, so it does not advance the position.
     pub(super) fn record_event(&mut self, offset: u64, urgent: bool) -> bool {
         let seen = self.next.is_some_and(|next| offset < next) || self.ahead.contains(&offset);
         if !urgent {
@@ -55,8 +56,8 @@ impl FeedPosition {
     /// if there is no position yet.
     pub(super) fn on_connect(&mut self, epoch: u64, first: u64) {
         if self.epoch.is_some_and(|known| known != epoch) {
-            // The node will report a gap. If the connection breaks before that, the next one starts at the beginning of this
-            // epoch.
+            // The feed has restarted, so the old offsets are invalid, and the node will report a gap. Reset the offset to 0, so that if the
+            // connection breaks before that report, the client resumes at the start of the new epoch.
             *self = Self { next: Some(0), ..Self::default() };
         }
         self.epoch = Some(epoch);
@@ -67,7 +68,7 @@ impl FeedPosition {
 /// The reconnect backoff. It stores the deadline, so that cancelling the wait and calling again neither restarts nor skips the delay.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// Number of connection attempts since the backoff was reset. The last stable connection counts as the first attempt.
+    /// Number of connection attempts, which determines the delay. It is reset to 1 when a long-lived connection ends.
     attempts: u32,
     next: Option<Instant>,
 }
@@ -105,7 +106,7 @@ fn jittered_delay(attempt: u32) -> Duration {
     let max_pause =
         INITIAL_RETRY_DELAY.saturating_mul(1 << (attempt - 1).min(10)).min(MAX_RETRY_DELAY);
     let mut random = [0; 4];
-    // Without random numbers, use the longest pause.
+    // Fall back to the longest delay if the system provides no random numbers.
     if getrandom::fill(&mut random).is_err() {
         return max_pause;
     }

@@ -50,11 +50,11 @@ pub struct Fetched {
 /// The name of standard output in errors.
 pub const STANDARD_OUTPUT: &str = "standard output";
 const PIECE_BYTES: usize = 256 * 1024;
-/// Maximum number of consecutive attempts to resume without receiving a byte.
+/// A download gives up after this number of consecutive attempts that received no bytes.
 const MAX_RETRIES: u32 = 5;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Stores a file.
+/// Uploads the file at `path` to the node under `key`.
 pub async fn put_file(
     client: &Client,
     path: &Path,
@@ -68,7 +68,7 @@ pub async fn put_file(
     // Pipes, devices and files in /proc have no known length.
     if metadata.is_file() && metadata.len() > 0 {
         let len = metadata.len();
-        // If the file grows meanwhile, only its previous length is stored.
+        // Upload only the first `len` bytes, even if the file grows during the upload.
         put(client, file.take(len), Some(len), key, options, progress).await
     } else {
         put(client, file, None, key, options, progress).await
@@ -84,7 +84,7 @@ pub async fn digest_of_file(path: &Path) -> Result<String, ClientError> {
     Ok(HEXLOWER.encode(&hash.finalize()))
 }
 
-/// Stores the data of standard input.
+/// Uploads standard input to the node under `key`.
 pub async fn put_stdin(
     client: &Client,
     key: &str,
@@ -183,9 +183,9 @@ struct Partial {
     is_of_origin: bool,
 }
 
-/// Fetches an object into a file. The bytes go to `FILE.part` first, and an interrupted download resumes from there if the object
-/// has not changed. The file gets its name once it is complete and its digest has been verified. The response of an origin
-/// has no digest to verify.
+/// Downloads the object `key` to the file at `path`. The bytes go to `PATH.part` first, which is renamed once it is complete and its digest
+/// is verified. An interrupted download resumes from that file if the object has not changed. A response from an origin server has no
+/// digest, so it is not verified.
 pub async fn fetch_to_file(
     client: &Client,
     key: &str,
@@ -210,7 +210,7 @@ pub(crate) async fn download_to_file(
         move |source| ClientError::File { act, path, source }
     };
     if tokio::fs::metadata(path).await.is_ok_and(|found| !found.is_file()) {
-        // Devices and pipes are written to, and not replaced.
+        // The target is not a regular file, but for example a device or a pipe. Write to it directly, because a rename would replace it.
         let opened = OpenOptions::new().write(true).open(path).await;
         let file = opened.map_err(failed("opening", path))?;
         return download_to_writer(client, key, file, progress).await;
@@ -231,13 +231,13 @@ pub(crate) async fn download_to_file(
     let mut sink = FileSink { file, note: &note, key };
     let fetched = fetch(client, key, &mut sink, have, known, hash, progress).await;
     if let Err(ClientError::Digest { .. }) = fetched {
-        // The received bytes are of no use. The next attempt starts from the beginning.
+        // The received bytes failed verification. Delete them and the resume metadata, so that the next attempt starts from the beginning.
         for useless in [&note, &part] {
             drop(tokio::fs::remove_file(useless).await);
         }
     }
     let fetched = fetched?;
-    // `flush` reports a background write that failed, `sync_all` does not.
+    // Call `flush` first, because `sync_all` does not report the failure of a background write.
     sink.file.flush().await.map_err(failed("writing", &part))?;
     sink.file.sync_all().await.map_err(failed("writing", &part))?;
     tokio::fs::rename(&part, path).await.map_err(failed("renaming", &part))?;
@@ -251,7 +251,8 @@ async fn open_locked(path: &Path) -> std::io::Result<File> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path).await?;
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
-        // The process that held the lock may have renamed the file before it released it. Then the name belongs to another file.
+        // Check that `path` still refers to the locked file, and retry if not. The previous lock holder may have renamed the file after we
+        // opened it.
         let named = tokio::fs::metadata(path).await.map(|named| named.ino()).ok();
         if named == Some(file.metadata().await?.ino()) {
             return Ok(file);
@@ -291,7 +292,8 @@ pub(crate) async fn download_to_writer(
 /// The destination of a download.
 trait Sink {
     async fn put(&mut self, bytes: &[u8]) -> Result<(), ClientError>;
-    /// Tells the sink which version of the object follows. If `restart` is true, the bytes written so far belong to a different version.
+    /// Tells the sink that the next bytes start the object version that `partial` describes. `restart` is true if the sink already has
+    /// bytes from an earlier response, which are now invalid.
     async fn identify(&mut self, partial: &Partial, restart: bool) -> Result<(), ClientError>;
 }
 
@@ -347,11 +349,11 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
     }
 }
 
-/// The bytes that a download has so far.
+/// The count and the running hash of the bytes downloaded so far.
 struct Received {
-    /// Their number.
+    /// Number of bytes downloaded so far, including the `resumed` bytes.
     have: u64,
-    /// How many of them come from an earlier, interrupted download.
+    /// Number of bytes reused from an earlier, interrupted download.
     resumed: u64,
     hash: Sha256,
 }
@@ -403,7 +405,8 @@ async fn fetch(
     Ok((Fetched { bytes: have, resumed, sha256 }, has_digest))
 }
 
-/// Sends one request for the bytes that the download still lacks.
+/// Makes one attempt to download the rest of the object into `sink`. `known` describes the object version that the `received` bytes belong
+/// to. If the node sends the whole object instead, the download restarts and `known` is replaced.
 async fn fetch_remaining(
     client: &Client,
     key: &str,
@@ -416,7 +419,7 @@ async fn fetch_remaining(
     let target = Client::key_path(key);
     let resumable = known.as_ref().filter(|known| !known.etag.is_empty());
     if let Some(complete) = resumable.filter(|known| known.total == *have) {
-        // All bytes are there, but the object may have been replaced or removed since.
+        // All bytes are already downloaded. Check with a HEAD request that the object has not been replaced or removed since.
         let reply = client.send(Method::HEAD, &target, HeaderMap::new(), None).await?;
         if !reply.status.is_success() {
             return Err(error_from_reply(Method::HEAD, key, reply).await);
@@ -438,7 +441,8 @@ async fn fetch_remaining(
     let mut reply = client.send(Method::GET, &target, headers, None).await?;
     match reply.status {
         StatusCode::PARTIAL_CONTENT if has_range => {
-            // An origin may ignore `If-Range`, and no digest would show that.
+            // Check the `ETag` and range of an origin's response. The origin may ignore `If-Range` and send part of a newer version, and
+            // there is no digest to detect that later.
             if known.as_ref().is_some_and(|known| {
                 known.is_of_origin && !is_remaining_range(&reply, known, *have)
             }) {
@@ -483,11 +487,12 @@ fn partial_from_reply(reply: &Reply, key: &str) -> Result<Partial, ClientError> 
     let key = key.to_owned();
     let etag = reply.header(header::ETAG);
     let total: Option<u64> = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
-    // These are all that a node says of its own objects. Behind a route it adds the lifetime, or why it asked the origin.
+    // Use `Cache-Status` to tell uploaded objects from origin responses. An uploaded object has exactly one of these three values. For an
+    // origin response, the node adds the lifetime or its reason for contacting the origin.
     let is_of_route =
         |status: &str| [HIT, MEMBER_HIT, MISS].iter().all(|unrouted| unrouted != status);
     if reply.cache_status().is_some_and(is_of_route) {
-        // `If-Range` takes no weak tag.
+        // Resuming needs a strong `ETag`, because `If-Range` does not accept a weak one.
         let strong = etag.filter(|etag| etag.starts_with('"') && total.is_some());
         let etag = strong.unwrap_or_default().to_owned();
         return Ok(Partial { key, etag, total: total.unwrap_or(0), is_of_origin: true });

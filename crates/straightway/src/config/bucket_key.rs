@@ -12,7 +12,8 @@ const SEVERAL_KEYS_ERROR: &str = "holds several keys or profiles; keep one, or l
 const INDIRECT_KEY_ERROR: &str = "names a role, a program or SSO, which the node does not use; write the output of `aws configure export-credentials` into it";
 const STRAY_TEXT_ERROR: &str = "has a placeholder, a comment or other text beside a value; put each value on a line of its own";
 
-/// Parses an S3 credentials file. `sends_token` is true if the route already adds a session token header.
+/// Parses the text of an S3 credentials file. `sends_token` is true if the route's request headers already supply a session token, so that
+/// the file need not contain one.
 ///
 /// # Errors
 /// Returns a message to be printed after the file's name.

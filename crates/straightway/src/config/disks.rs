@@ -1,4 +1,4 @@
-//! The values of `--cache`: one disk each.
+//! Parses the values of `--cache`, each of which names a cache file or block device.
 use std::path::Path;
 
 use super::settings::DiskSettings;

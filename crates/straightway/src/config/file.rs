@@ -40,7 +40,8 @@ pub(crate) struct ConfigFile {
     pub(crate) more: MoreOptions,
     /// The file's errors and warnings, sorted by line.
     pub(crate) findings: Vec<ConfigFinding>,
-    /// The `(line, column)` of each setting's value, keyed by the setting's name. File paths inside tables are keyed by `"{table} {path}"`.
+    /// The `(line, column)` of each setting's value, keyed by the setting's name. A file path inside a table has its own entry, keyed by
+    /// table name and path, such as `"token /etc/ci.token"`.
     places: BTreeMap<String, (usize, usize)>,
 }
 
@@ -116,7 +117,7 @@ impl ConfigFile {
         for error in &errors {
             let at = error.span().unwrap_or(text.len()..text.len());
             let message = match text.get(at.start..).and_then(|rest| rest.chars().next()) {
-                // Characters that are hard to see, pasted from a page or a word processor.
+                // Give specific messages for look-alike characters, which come from web pages or word processors and are hard to spot.
                 Some('\u{a0}') => "a no-break space stands here; type a plain one",
                 Some('“' | '”' | '„' | '‘' | '’') => {
                     "a typographic quotation mark stands here; type a plain one"
@@ -197,7 +198,8 @@ impl ConfigFile {
                     if options.cluster.is_some() || options.join.is_some() {
                         return Ok(None);
                     }
-                    // Options of a cluster are judged only for a member of one. Other nodes start with wrong ones.
+                    // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an error
+                    // for a cluster member, but only a warning for a standalone node, which ignores it.
                     options.cluster = Some("yes".to_owned());
                     match options.settings() {
                         Err(error) if is_member => Err(error),
@@ -206,10 +208,11 @@ impl ConfigFile {
                 }),
             }
         }
-        // Each was read alone before, so all can be read together.
+        // These conversions cannot fail, because `read_option` has already deserialized each option on its own.
         self.options = options.try_into().unwrap_or_default();
         self.more = more.try_into().unwrap_or_default();
-        // A setting that needs another one: the message names it.
+        // Report a missing setting that another setting requires, such as `tls_key` for `tls_cert`. The missing setting has no line in the
+        // file, so point at the other one, which the message names.
         if let Err(ConfigError::Value { key, message }) = self.options.settings()
             && !table.contains_key(key)
             && let Some((other, _)) =
@@ -221,7 +224,7 @@ impl ConfigFile {
             (self.more.host_header_warning(), table.get_key_value("host_header"))
         {
             found.add_warning(&key.span(), format!("host_header {why}"));
-            // The origin may come from a flag.
+            // Tie the warning to `origin`, so that it is dropped if a flag supplies the origin.
             found.attribute_to_setting(&key.span(), "origin");
         }
         let more = self.more.settings().unwrap_or_default();
@@ -309,7 +312,8 @@ fn read_option<T: DeserializeOwned>(
         return;
     };
     match judge(options) {
-        // Certificate and key may come from different places.
+        // Report only errors about this option itself. For example, `tls_cert` alone causes an error about a missing `tls_key`, but the key
+        // may be set elsewhere.
         Err(ConfigError::Value { key, message }) if key == name => {
             found.add_setting_error(&value.span(), name, format!("{name}: {message}"));
         }

@@ -1,7 +1,7 @@
 //! The settings as the program uses them, grouped by subject.
 //!
-//! The public [`NodeSettings`] and [`MoreSettings`] are converted here, once. The conversion names every field, so a new one does not
-//! compile until it has a group. A reload replaces [`LiveSettings`] and no other group.
+//! This module converts the public [`NodeSettings`] and [`MoreSettings`] into these groups. The conversion destructures both structs, so a
+//! new field causes a compile error until it is handled here. A configuration reload replaces only [`LiveSettings`].
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,12 +37,12 @@ pub(crate) struct Settings {
 #[derive(Debug, Clone)]
 pub(crate) struct ListenerSettings {
     pub(crate) data: Vec<SocketAddr>,
-    /// Data listeners without TLS.
+    /// Addresses of additional client-facing listeners that never use TLS.
     pub(crate) plain: Vec<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) monitor: Option<SocketAddr>,
     pub(crate) s3: Option<SocketAddr>,
-    /// Network threads; 0: one per core.
+    /// Number of network threads, or 0 for one per core.
     pub(crate) workers: usize,
     pub(crate) http1_only: bool,
     pub(crate) proxy_protocol: Vec<ProxyPeers>,
@@ -59,14 +59,14 @@ pub(crate) struct RequestSettings {
     pub(crate) client_limits: ClientLimits,
 }
 
-/// The disks and the data folder.
+/// Settings for the cache's disks and for the data directory.
 #[derive(Debug, Clone)]
 pub(crate) struct StorageSettings {
     /// The first cache file or block device.
     pub(crate) path: PathBuf,
     /// All cache files and block devices.
     pub(crate) disks: Vec<DiskSettings>,
-    /// The size of the cache in bytes. `None`: an existing cache keeps its size.
+    /// The size of the cache in bytes, or `None` to keep the size of an existing cache.
     pub(crate) size: Option<u64>,
     /// The cache size as a percentage of the free disk space. An alternative to `size`.
     pub(crate) size_share: Option<u8>,
@@ -95,7 +95,7 @@ pub(crate) struct EventSettings {
 #[derive(Debug, Clone)]
 pub(crate) struct LiveSettings {
     pub(crate) access: AccessSettings,
-    /// The web origins that browsers may call the node from (CORS).
+    /// The origins of the web pages that may call the node from a browser (CORS), such as `https://tools.example`.
     pub(crate) pages: Vec<String>,
     pub(crate) routing: RoutingSettings,
     pub(crate) limits: ConnectionLimits,
@@ -248,7 +248,7 @@ impl Settings {
         let routes = with_default_clients(routes, &allow_clients);
         let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
         let tokens = own_token.into_iter().chain(tokens).collect();
-        // Only `--allow-origin` takes `*` for all pages.
+        // Merge the two lists of CORS origins. The wildcard `*` is valid only in `--allow-origin`, so drop it from the older `--origins`.
         let pages = origins.into_iter().filter(|page| page != "*").chain(allow_origins).collect();
         let cluster = cluster.or_else(|| {
             (!peers.names.is_empty()).then(|| ClusterSettings::new(Start::First, &listen))

@@ -1,9 +1,9 @@
-//! Warns about settings for uploaded objects, which have no effect if all requests go to origins.
+//! Warns about settings that only apply to uploaded objects when the node forwards all requests to origins.
 use super::groups::Settings;
 use super::settings::RouteSettings;
 
-/// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit that setting, because a route's
-/// `ttl` also serves responses fetched with one user's cookie or API key to all users.
+/// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit it, because setting `ttl` on a route
+/// makes the cache share responses among all users, even responses fetched with one user's cookie or API key.
 pub(crate) const ROUTE_TTL_HINT: &str = "for responses of an origin, set ttl in a [[route]]; all clients then get them, also those that \
                                         were fetched with a cookie or an API key";
 

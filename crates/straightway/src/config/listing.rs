@@ -31,7 +31,8 @@ pub(crate) fn render(
             (Some(value), _) if name == "proxy" && !has_password(&value) => {
                 format_entry(&name, value)?
             }
-            // Left out, a member would start outside its cluster without an error.
+            // Print a secret as an invalid placeholder, so that the node refuses to start until the user fills it in. If `join` were simply
+            // omitted, the node would silently start outside its cluster.
             (Some(_), _) if setting.is_hide_env_values_set() => {
                 format!(
                     "# It is set, but not shown. Write it here; the node does not start without it.\n{name} = \"...\""
@@ -47,7 +48,7 @@ pub(crate) fn render(
         };
         text.extend(["\n# ", help, "\n", &line, "\n"]);
     }
-    // Tables, such as routes, stand at the end of a file.
+    // The remaining entries are tables, such as routes. TOML requires them to come after all top-level keys.
     for (name, mut value) in set {
         let hidden = hide_credentials(&mut value);
         text.push('\n');

@@ -1,8 +1,8 @@
 //! Configuration: flags override `STRAIGHTWAY_*` variables, which override `straightway.toml`, which overrides the defaults.
 //!
-//! A setting is declared once, in `options/more.rs`: its name, help, variable, whether a reload applies it, and the expression that
-//! reads its text into the checked [`settings`]. The flag, the key of the file (the flag's name with underscores), `check`,
-//! `--print-config` and reloads follow from the declaration. To add a setting:
+//! Each setting is declared once, in `options/more.rs`. The declaration gives its name, help text and environment variable, says whether a
+//! reload applies it, and parses its value into the validated [`settings`]. The flag, the TOML key (the flag's name with underscores),
+//! `check`, `--print-config` and reloads are all derived from this declaration. To add a setting:
 //!
 //! 1. Add a field to [`settings::MoreSettings`], the public form. `MoreSettings::default()` is how a node behaves without it.
 //! 2. Declare the setting in `options/more.rs`, with the default in its help.
@@ -10,8 +10,9 @@
 //!    `LiveSettings`. The compiler then asks for it in `node/reload.rs`, and a test compares the group with the declaration.
 //! 4. Describe it in `docs/reference/settings.md`, and name it in the same group of `cli/help.rs`.
 //!
-//! Options hold text, not values: `--print-config` shows it as typed, and a reload reads files that it names again. `file` reads the
-//! configuration file with its routes and reports its faults. `sources` merges all sources, at the start and for each reload.
+//! Options hold unparsed strings, so that `--print-config` can show them as typed and a reload can read the files they name again. The
+//! `file` module parses the configuration file, including its routes, and reports its errors. The `sources` module merges flags, variables
+//! and the file at startup and on each reload.
 mod bucket_key;
 mod disks;
 pub(crate) mod file;

@@ -1,4 +1,4 @@
-//! The files with tokens, keys and certificates that the settings name.
+//! The token, key and certificate files that the settings refer to.
 use std::os::unix::fs::MetadataExt as _;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
@@ -31,7 +31,7 @@ pub(crate) struct NamedFile {
 }
 
 impl NamedFile {
-    /// All files that the settings in `text` name, sorted and without duplicates.
+    /// Lists the token, key and certificate files that the unparsed settings in `text` refer to, sorted and without duplicates.
     pub(crate) fn all(text: &toml::Table) -> Vec<Self> {
         let mut all = Self::from_table(None, text);
         for (setting, value) in text {
@@ -57,7 +57,7 @@ impl NamedFile {
     }
 
     /// Hashes the file's content, ignoring the text encoding, blank lines and surrounding white space. Returns `None` if the file is
-    /// unreadable or not a regular file, because a pipe can be read only once.
+    /// unreadable or not a regular file. Pipes are skipped because they can be read only once.
     pub(crate) fn digest(&self) -> Option<[u8; 32]> {
         let path = parse_path(&self.name);
         let bytes = path.is_file().then(|| std::fs::read(&path))?.ok()?;
@@ -74,7 +74,8 @@ impl NamedFile {
         if !self.has_token || !file.is_file() || file.mode() & 0o004 == 0 {
             return None;
         }
-        // Kubernetes and Docker mount secrets this way. Only the container sees them, and it cannot change their mode.
+        // Do not warn about a file on a separate read-only mount, which is how Kubernetes and Docker provide secrets. Only the container
+        // sees such a file, and it cannot change the file's mode.
         let is_mounted = std::fs::metadata("/").is_ok_and(|root| root.dev() != file.dev())
             && statvfs(&path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
         (!is_mounted).then(|| {

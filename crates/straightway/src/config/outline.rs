@@ -1,7 +1,8 @@
 //! [`ConfigOutline`]: the addresses and the names of the token files in a configuration file.
 //!
-//! Unlike the full reader, it opens no file that the settings name, and ignores faults in other settings. Commands need that, because
-//! they run as other users, and must still reach a node whose file is being edited.
+//! Unlike the full configuration parser, this module does not open the files that settings refer to, and ignores errors in unrelated
+//! settings. CLI commands need this because they may run as a different user than the node, and must still reach the node while its
+//! configuration is being edited.
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -60,7 +61,7 @@ pub(crate) fn parse_listeners(text: &str) -> Result<Vec<SocketAddr>, String> {
     text.split(',').map(parse_listener).collect()
 }
 
-/// Reads the first path in the value of `cache`.
+/// Returns the path of the first cache file or block device in `text`, which is the value of the `cache` setting.
 pub(crate) fn first_disk(text: &str) -> Option<PathBuf> {
     let first = parse_disks(text).ok()?.into_iter().next()?;
     Some(first.path)

@@ -73,7 +73,7 @@ fn private_key_in(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
         if PRIVATE_KEY_LABELS.contains(&block.label) {
             return block.decode();
         }
-        // Parameters of a curve may stand before its key.
+        // Remember an unexpected block for the error message. `EC PARAMETERS` does not count, because it often precedes an EC key.
         if block.label != "EC PARAMETERS" {
             other.get_or_insert(block);
         }
@@ -93,7 +93,7 @@ fn is_der(bytes: &[u8]) -> bool {
 fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
     match encoding::text(bytes) {
         Ok(text) => Ok(text),
-        // Notes around the blocks may be in any encoding.
+        // Decode lossily if the file contains a PEM block. The blocks are ASCII, but the comments around them may be in any encoding.
         Err(_) if bytes.windows(11).any(|part| part == b"-----BEGIN ") => {
             Ok(String::from_utf8_lossy(bytes))
         }

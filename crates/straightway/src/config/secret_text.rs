@@ -2,7 +2,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// Words that identify `NAME` in `NAME=VALUE` as a variable name, and not as the start of a token that contains `=`.
+/// Words that mark `NAME=VALUE` as a variable assignment when they occur in `NAME`, as in `HF_TOKEN=abc`. They distinguish an assignment
+/// from a token that happens to contain `=`.
 const VARIABLE_WORDS: [&str; 9] =
     ["TOKEN", "KEY", "APIKEY", "SECRET", "LOGIN", "CREDENTIALS", "PASSWORD", "PAT", "AUTH"];
 /// Maximum length of `NAME` in `NAME=VALUE`. The limit prevents mistaking a long token that ends in `=CHECKSUM` for an assignment.
@@ -57,8 +58,8 @@ impl<'a> Credentials<'a> {
     }
 }
 
-/// Extracts a node's access token from `text`, removing wrappers such as quotes or `Bearer`. Operators choose tokens freely, so text in no
-/// recognized form is itself the token.
+/// Extracts a node's access token from `text`, removing wrappers such as quotes or `Bearer`. Returns `text` unchanged if it does not parse
+/// as a token, because operators may choose any string.
 pub(crate) fn node_token(text: &str) -> &str {
     match Credentials::read(text) {
         Ok(Credentials::Token(token)) => token,
@@ -116,12 +117,12 @@ fn strip_wrappers(text: &str) -> &str {
         .into_iter()
         .find_map(|start| strip_prefix_ignore_case(text, start));
     let line = command.unwrap_or(text);
-    // The form of `.npmrc`.
+    // Accept a line from `.npmrc`, such as `//registry/:_authToken=TOKEN`.
     if let Some((_, value)) = line.split_once(":_authToken=") {
         return unquoted(value);
     }
     let Some((name, value)) = split_assignment(line) else { return text };
-    // Base64 ends with equals signs too.
+    // A Base64 token can end in `=` padding. Do not mistake such a token for a variable assignment.
     let is_token = is_padding(value) && (!value.is_empty() || name != name.to_ascii_uppercase());
     if command.is_some() || is_variable(name) && !is_token { unquoted(value) } else { text }
 }

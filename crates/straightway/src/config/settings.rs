@@ -33,9 +33,9 @@ pub use tokens::{PathPrefix, TokenAccess, TokenSettings};
 /// Everything that [`crate::node::run`] needs.
 #[derive(Debug, Clone)]
 pub struct NodeSettings {
-    /// Data listeners; port 0 takes a free port.
+    /// The addresses on which the node serves clients. Port 0 selects a free port.
     pub listen: Vec<SocketAddr>,
-    /// Admin listener.
+    /// The address of the admin listener, which serves the dashboard, the metrics and the API.
     pub admin: SocketAddr,
     /// The cache file or block device.
     pub cache: PathBuf,
@@ -61,8 +61,8 @@ pub struct NodeSettings {
     pub zero_copy: ZeroCopyConfig,
     /// Objects up to this many bytes are verified whole before their first byte is served.
     pub verify_ahead: u64,
-    /// The rate of the background checksum verification of all objects, in bytes per second. With 0, only kept (eviction-protected) files
-    /// are verified.
+    /// The rate at which all objects' checksums are verified in the background, in bytes per second. With 0, only files that are protected
+    /// from eviction are verified.
     pub scrub_rate: u64,
     /// Number of network threads. 0 means one per CPU core.
     pub workers: usize,
@@ -84,7 +84,7 @@ pub struct NodeSettings {
     pub node_name: Option<String>,
     /// Limits of the live feed.
     pub feed: FeedLimits,
-    /// Whether the feed tunes its event encoding from measurements at run time.
+    /// Whether the live event feed adapts its encoding of events to run-time measurements, only measures, or does neither.
     pub optimizer: OptimizerMode,
     /// The web origins, besides the dashboard's, from which browsers may call the admin listener.
     pub origins: Vec<String>,
@@ -114,7 +114,8 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Creates the default cluster settings. The cluster listener uses the IP address of the first listener in `data`.
+    /// Creates the default cluster settings. `data` lists the addresses on which the node serves clients, and the cluster listener binds to
+    /// the IP address of the first one.
     pub(in crate::config) fn new(start: Start, data: &[SocketAddr]) -> Self {
         let ip = data.first().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), SocketAddr::ip);
         Self {
@@ -136,7 +137,7 @@ pub const DEFAULT_COPIES: usize = 3;
 /// Default for [`ClusterSettings::repair_after`]. It is long enough for a machine to reboot.
 pub const DEFAULT_REPAIR_AFTER: Duration = Duration::from_mins(10);
 
-/// Default for [`ClusterSettings::log_entries`]. It amounts to a few megabytes, or a few minutes of changes.
+/// Default for [`ClusterSettings::log_entries`]. A Raft log of this length takes a few megabytes and covers a few minutes of changes.
 pub const DEFAULT_LOG_ENTRIES: u64 = 10_000;
 
 /// How requests are logged, one line each, on standard error.

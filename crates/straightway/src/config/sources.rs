@@ -18,7 +18,7 @@ pub(crate) struct ConfigSources {
     pub(crate) file: Option<PathBuf>,
     /// The options from command-line flags and environment variables.
     pub(crate) options: ServeOptions,
-    /// The flags and environment variables that are not part of `options`.
+    /// The remaining options from flags and environment variables, which `ServeOptions` has no fields for.
     pub(crate) more: MoreOptions,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct LoadedConfig {
     pub(crate) settings: Settings,
     /// The settings as text, before they were checked.
     pub(crate) options: ServeOptions,
-    /// The unparsed settings that are not part of `options`.
+    /// The remaining unparsed settings, which `ServeOptions` has no fields for.
     pub(crate) more_options: MoreOptions,
     /// The path of the configuration file.
     pub(crate) path: PathBuf,
@@ -66,7 +66,8 @@ impl ConfigSources {
             key: "cluster_peers",
             message: error.to_string(),
         })?;
-        // The options of a cluster are read only for a member.
+        // Setting `cluster_peers` implies `cluster = yes`. Apply that before parsing, because the other cluster options are ignored unless
+        // clustering is on.
         let implied =
             ServeOptions { cluster: peers.map(|_| "yes".to_owned()), ..ServeOptions::default() };
         let node = implied.over(options.clone()).settings()?;

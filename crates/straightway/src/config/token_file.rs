@@ -1,4 +1,4 @@
-//! Files with tokens of a node. During a rotation, such a file has a line for each valid token.
+//! Reads the files that hold a node's access tokens. A file can list several tokens, one per line, so that tokens can be rotated.
 use std::path::Path;
 
 use super::secret_text::node_token;
@@ -22,8 +22,8 @@ pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
     secret.expose().split('\n')
 }
 
-/// Returns the first token in a file with one token per line, as used during token rotation. Returns `None` if the file is unusable. Also
-/// returns `None` if any line is shorter than [`MIN_RANDOM_TOKEN_BYTES`], because the lines may be a user name and a password.
+/// Returns the first token in a file with one token per line, as used during token rotation. Returns `None` if the file is unusable or any
+/// line is shorter than [`MIN_RANDOM_TOKEN_BYTES`]. Short lines may be a user name and a password instead of tokens.
 pub(super) fn first_of_several(path: &Path) -> Option<Secret> {
     let secret = path.is_file().then(|| read(path))?.ok()?;
     let are_random = tokens(&secret).all(|token| token.len() >= MIN_RANDOM_TOKEN_BYTES);
@@ -38,7 +38,8 @@ pub(super) fn lines(text: &str) -> Vec<&str> {
 
 fn parse(text: &str) -> Result<Vec<&str>, &'static str> {
     let lines = lines(text);
-    // A comment must not become a token that is easy to guess.
+    // Detect lines that look like comments. In a file with several lines, a comment would otherwise become a valid and easily guessed
+    // token.
     let is_prose = |line: &&str| {
         line.starts_with('#') || line.ends_with(':') || node_token(line).contains(' ')
     };

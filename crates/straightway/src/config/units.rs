@@ -16,7 +16,7 @@ pub fn size(text: &str) -> Result<u64, String> {
         return Err(format!("{text:?} may mean bits; write {number}{unit} for bytes"));
     }
     let bytes = match byte_factor(unit) {
-        // Half a byte is a typing mistake.
+        // Reject a fractional number of bytes, such as `1.5`, as a typing mistake.
         Some(1) if number.contains('.') => None,
         Some(factor) => scale_decimal(number, factor),
         None => None,
@@ -80,7 +80,7 @@ fn parse_compound_ms(mut rest: &str) -> Option<u64> {
         let end = after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len());
         let (unit, next) = after.split_at(end);
         let factor = match unit {
-            // Seconds, unless they are the rest of another unit: `1h30` is likely to mean minutes.
+            // A number without a unit means seconds, but only if it stands alone. Reject `1h30`, where the user probably means minutes.
             "" if last == u64::MAX => 1000,
             unit => ms_factor(unit)?,
         };
@@ -97,7 +97,7 @@ fn parse_compound_ms(mut rest: &str) -> Option<u64> {
 }
 
 fn ms_factor(unit: &str) -> Option<u64> {
-    // Months, where `m` means minutes.
+    // Reject `M`, which often means months. The case-insensitive match below would read it as minutes.
     if unit == "M" {
         return None;
     }
@@ -123,8 +123,8 @@ fn split_number(text: &str) -> (&str, &str) {
     (&text[..end], text[end..].trim_start())
 }
 
-/// Multiplies the decimal `number` by `factor` and rounds down. Returns `None` for invalid input, and if a positive value would round to 0,
-/// because 0 would disable a setting that was meant to be small.
+/// Multiplies the decimal `number` by `factor` and rounds down. Returns `None` for invalid input. Also returns `None` if a positive value
+/// would round to 0, because many settings treat 0 as "disabled".
 fn scale_decimal(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if number.ends_with('.') || fraction.len() > 9 {

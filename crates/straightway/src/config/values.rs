@@ -1,4 +1,4 @@
-//! Addresses, switches, numbers, choices and tokens as people write them in flags, variables and files.
+//! Parses setting values, such as addresses, booleans, numbers and tokens, from flags, environment variables and files.
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::units::{clean, size};
 pub(super) fn parse_listener(text: &str) -> Result<SocketAddr, String> {
     let (host, port) = clean(text).rsplit_once(':').unwrap_or_default();
     match port.parse() {
-        // On systems without IPv6, the listener takes all IPv4 addresses.
+        // Use `[::]` for all addresses. On a system without IPv6, the listener falls back to all IPv4 addresses.
         Ok(port) if matches!(host, "" | "*") => {
             Ok(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port))
         }

@@ -6,8 +6,8 @@ use straightway_proxy::{OriginStats, Reason, RouteId, bump};
 use super::names::METHODS;
 use crate::served::{RouteOutcome, Served};
 
-/// Additional HTTP statuses with separate counters, mostly seen when proxying. The public [`HttpStats`](super::HttpStats) has a fixed
-/// status list, and counts these statuses as "other".
+/// HTTP statuses that mostly come from origin servers and have their own counters here. They are missing from the fixed status list of the
+/// public [`HttpStats`](super::HttpStats), which counts them as "other".
 pub(crate) const ORIGIN_STATUSES: [u16; 11] =
     [301, 302, 303, 307, 308, 403, 410, 429, 451, 502, 504];
 

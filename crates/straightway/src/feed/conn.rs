@@ -16,7 +16,7 @@ use super::seats::SubscriberSeat;
 
 /// Maximum number of fragments in a message of a subscriber.
 const MAX_FRAGMENTS: u32 = 16;
-/// The write queue length at which replies to the subscriber, such as pongs, can no longer be queued.
+/// Maximum number of frames in a subscriber's write queue. At this length, queueing another reply, such as a pong, fails.
 const MAX_QUEUED_FRAMES: usize = 96;
 /// Maximum number of frames in one write.
 const MAX_SLICES: usize = 64;
@@ -33,12 +33,14 @@ pub(super) struct SubscriberConnection {
     pub(super) filter: u32,
     /// The offset of the next event to send.
     pub(super) cursor: u64,
-    /// Offsets of urgent events that were sent early, and that the cursor has not reached yet.
+    /// Offsets of urgent events, such as purges, that were sent ahead of the subscriber's backlog. They are skipped when `cursor` reaches
+    /// them.
     pub(super) ahead: Vec<u64>,
-    /// The offset up to which urgent events have been considered for early delivery.
+    /// The offset of the last urgent event, such as a purge, that was considered for sending ahead of the subscriber's backlog. The search
+    /// for the next one starts after it.
     pub(super) ahead_to: u64,
-    /// Whether the connection has unfinished reads or writes and is queued in [`FeedHub::talkative`](super::hub::FeedHub) to be served
-    /// again soon.
+    /// Whether the connection used up its turn with reads or writes still to do. It is then queued in
+    /// [`FeedHub::talkative`](super::hub::FeedHub) for another turn.
     pub(super) talkative: bool,
     /// Maximum number of events that the subscriber may lag behind. The limit is raised while a resumed subscriber replays past events.
     pub(super) may_lag: u64,
@@ -52,10 +54,10 @@ pub(super) struct SubscriberConnection {
     /// Bytes of the first frame in `out` that have been written.
     out_at: usize,
     pub(super) closing: Option<ClosingHandshake>,
-    /// Number of timeout checks (one per second) since the subscriber's last message.
+    /// Seconds since the subscriber last sent anything, counted by the once-per-second timeout check.
     pub(super) silent_for: u16,
     pub(super) pinged: bool,
-    /// Number of timeout checks (one per second) for which the subscriber's current message has been incomplete.
+    /// Seconds spent waiting for the rest of a partly received message, counted by the once-per-second timeout check.
     pub(super) partial_for: u16,
     /// Number of commands and pings that the subscriber may still send. Refilled once per second.
     pub(super) budget: u16,
@@ -65,7 +67,8 @@ pub(super) struct SubscriberConnection {
 /// The state of the closing handshake.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClosingHandshake {
-    /// Number of timeout checks (one per second) until the connection is dropped, even if the peer has not closed it.
+    /// Seconds left until the connection is dropped, even if the peer has not closed it. The once-per-second timeout sweep counts this
+    /// down.
     pub(super) sweeps_left: u8,
     /// Everything was written, and the write side is shut down.
     pub(super) shut: bool,
@@ -165,7 +168,7 @@ impl SubscriberConnection {
         }
         self.closing =
             Some(ClosingHandshake { sweeps_left: 3, shut: false, agreed: false, deaf: false });
-        // If the queue is full, the peer does not read, and there is no point in a close frame.
+        // Ignore the error for a full queue. It means that the peer is not reading, so it would not see the close frame anyway.
         drop(self.queue(Opcode::Close, &close_payload(code, reason)));
     }
 
@@ -222,7 +225,7 @@ impl SubscriberConnection {
             closing.shut = true;
             drop(self.socket.shutdown(Shutdown::Write));
         }
-        // An idle subscriber keeps no queue.
+        // Free the empty queue's allocation, so that idle subscribers use less memory.
         self.out = VecDeque::new();
         Ok(WriteProgress::All)
     }

@@ -32,7 +32,7 @@ pub struct FeedStats {
     pub subscribers: u64,
     /// Number of currently open server-sent event streams.
     pub streams: u64,
-    /// The offset that the next event gets.
+    /// The offset (sequence number) that the next published event will get.
     pub head: u64,
     /// Events published.
     pub events: u64,
@@ -44,7 +44,7 @@ pub struct FeedStats {
     pub accepted: u64,
     /// Subscribers refused because a limit was reached.
     pub refused: u64,
-    /// Events handed to sockets.
+    /// Number of events written to subscribers' sockets, counted once per recipient.
     pub deliveries: u64,
     /// Bytes handed to sockets.
     pub sent_bytes: u64,
@@ -68,7 +68,7 @@ pub struct FeedStats {
     pub deflated: u64,
     /// Number of events compressed with zstd.
     pub zstd_encoded: u64,
-    /// Times that JSON was used in place of rkyv.
+    /// Number of times that a subscriber fell back from the binary rkyv encoding to JSON.
     pub fallbacks: u64,
     /// Subscribers that returned to rkyv after a fallback to JSON.
     pub fallbacks_recovered: u64,

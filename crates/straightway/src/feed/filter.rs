@@ -50,7 +50,7 @@ impl Filter {
                 "more than {MAX_TAGS} tags, or one of more than 1024 bytes"
             )));
         }
-        // Gaps are always reported. Otherwise a subscriber would take the following events for consecutive ones.
+        // Always include gap notices, which report missed events. A subscriber would otherwise assume that it had received every event.
         let kinds = if kinds == 0 { u16::MAX } else { kinds | Kind::Gap.bit() };
         Ok(Self { kinds, prefix: wanted.prefix.clone(), tags: wanted.tags.clone(), requests: None })
     }
@@ -91,7 +91,7 @@ impl Filter {
             Some(Scope::Key) => subject.key().starts_with(&self.prefix),
             None => {
                 subject.key().starts_with(&self.prefix)
-                    // Events about objects that left the cache have no tags.
+                    // Apply the tag filter only to `Stored` events. Events for removed, expired or evicted objects carry no tags.
                     && (self.tags.is_empty() || kind != Kind::Stored || subject.tags().any(tagged))
             }
         }

@@ -33,7 +33,8 @@ pub struct Feed {
     hub: Mutex<Option<std::thread::JoinHandle<()>>>,
     /// A second feed that carries HTTP request events. It starts when the first client watches requests.
     pub(super) requests: OnceLock<Arc<Self>>,
-    /// Held while the request feed starts, so that it starts once and [`Self::stop`] does not miss it.
+    /// Held while the `requests` feed is being started. It prevents a second start, and lets [`Self::stop`] wait for the new feed and stop
+    /// it too.
     pub(super) starting: Mutex<()>,
     pub(super) watchers: Arc<RequestWatchers>,
 }
@@ -174,8 +175,8 @@ impl Feed {
         EventBatch { slots, next, gap }
     }
 
-    /// Returns the node's latest statistics and stores their version in `seen`. Returns `None` if that version was already seen or has
-    /// expired.
+    /// Returns the node's latest statistics, or `None` if the caller already has them or they have expired. `seen` is the version number
+    /// that the caller last saw, and this call updates it.
     pub(crate) fn newer_stats(&self, seen: &mut u64) -> Option<Arc<EventSlot>> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
         if version == *seen {
@@ -255,7 +256,7 @@ impl Feed {
     /// Hands a subscriber over to the feed's thread.
     pub fn join(&self, reserved: Reserved, subscriber: Subscriber) {
         let Reserved { filter, since, seat } = reserved;
-        // The number of seats limits its length.
+        // This queue is bounded by the subscriber limit, because every entry holds a reservation.
         if let Some(joining) = self.shared.joining.lock().as_mut() {
             joining.push(JoiningSubscriber { subscriber, filter, since, seat });
         }

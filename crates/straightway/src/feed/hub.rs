@@ -1,12 +1,12 @@
 //! The feed's thread: sends new events to all subscribers and reads their commands.
 //!
-//! A pass serves all subscribers in small steps and polls the sockets in between. It never waits for a subscriber: one whose
-//! socket is full is skipped, and continues from its cursor once the socket is writable. Subscribers with the same cursor and
-//! filter get the same run of frames ([`Burst`]). It is built once in each pass. A short run is copied into one buffer that all
-//! of them share, because writing many small slices costs more than that one copy.
+//! The thread delivers events in rounds, called passes. A pass serves the subscribers in small groups and polls the sockets between groups.
+//! A subscriber whose socket is full is skipped, and continues from its cursor once the socket is writable. Subscribers with the same
+//! cursor and filter share one batch of frames ([`Burst`]), built once per pass. A small batch is copied into one shared buffer, because
+//! that is cheaper than writing many small slices.
 //!
-//! The first event after a pause is written at once. After that, passes are at least one flush window apart, so that the events
-//! in between leave in one write.
+//! The first event after an idle period is written immediately. Later delivery rounds are at least `flush_window` apart, so that the events
+//! in between are batched into one write.
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -243,7 +243,7 @@ impl FeedHub {
                 }
             }
         }
-        // It is far behind and reads fast. Serve others first.
+        // The subscriber has used up its writes for this turn and may still have a backlog. Serve the others before continuing with it.
         self.reschedule(conn);
         Ok(())
     }
@@ -255,8 +255,8 @@ impl FeedHub {
         }
     }
 
-    /// Handles a subscriber that lags too far or whose next event has been dropped. Either skips ahead and reports the missed events, or
-    /// disconnects it, as its `on_lag` says. Returns `false` if neither was needed.
+    /// Handles a subscriber that is too far behind, or whose next event is no longer buffered. Depending on its `on_lag` option, the
+    /// subscriber is disconnected, or skips ahead and is notified of the missed events. Returns `false` if the subscriber is keeping up.
     fn handle_lag(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let oldest = self.view.oldest_offset();
         let next = self.view.next_offset();
@@ -269,7 +269,7 @@ impl FeedHub {
             conn.close(CloseCode::Lagging, &format!("you are behind; resume from {}", conn.cursor));
             return Ok(true);
         }
-        // Skip to half of the allowed lag. Otherwise the next event would exceed the limit again.
+        // Skip ahead until the backlog is half of `max_lag`. If it were cut only to `max_lag`, the next event would exceed the limit again.
         let half = self.shared.limits.max_lag / 2;
         let to = if lagging { oldest.max(next.saturating_sub(half)) } else { oldest };
         self.send_gap(conn, to, GapReason::Lagging)?;
@@ -293,8 +293,9 @@ impl FeedHub {
         conn.queue_frame(slot.frame(conn.event_encoding(), forms).clone())
     }
 
-    /// Sends a lagging subscriber the next urgent event, such as a purge, ahead of its backlog. Does so only if that event is more than
-    /// [`BURST_EVENTS`] events away. Returns `true` if it processed an event, even one that the subscriber's filter rejects.
+    /// Queues the next urgent event, such as a purge, ahead of a lagging subscriber's backlog. Events within [`BURST_EVENTS`] of the
+    /// subscriber's cursor are left to normal delivery. Returns whether an urgent event was examined, even if the subscriber's filter
+    /// rejected it.
     fn send_urgent_ahead(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let soon = conn.cursor + BURST_EVENTS as u64;
         if self.view.next_offset() <= soon || conn.ahead.len() == MAX_URGENT_AHEAD {
@@ -317,7 +318,8 @@ impl FeedHub {
         let start = conn.cursor;
         let filter = conn.filter;
         let form = conn.event_encoding();
-        // A subscriber that received an urgent event early cannot share a burst until its cursor has passed that event.
+        // A subscriber that received an urgent event out of order needs its own batch, which omits that event. It can share batches again
+        // once its cursor has passed the event.
         conn.ahead.retain(|offset| *offset >= start);
         let alone = !conn.ahead.is_empty();
         let same = |burst: &Burst| {
@@ -405,7 +407,7 @@ impl FeedHub {
     }
 
     fn flatten(&self, frames: &mut Vec<SharedPacket>, bytes: usize) {
-        // Without a buffer, the frames are written one by one.
+        // If the pool has no buffer to merge the frames into, leave them separate. They can still be written that way.
         let Ok(mut run) = self.shared.forms.encoder.pool().acquire(bytes) else { return };
         for frame in &*frames {
             run.fill_from(frame, Reason::Gather);
@@ -421,7 +423,7 @@ impl FeedHub {
         }
         let Some(slot) = self.shared.stats.lock().clone() else { return Ok(false) };
         if slot.offset > conn.cursor {
-            // Statistics are only sent to subscribers that have all earlier events. The next pass sends these events.
+            // The subscriber must receive all earlier events before these statistics. Request another delivery round to send those events.
             self.dirty = true;
             return Ok(false);
         }
@@ -451,7 +453,7 @@ impl FeedHub {
         let step = u16::try_from(limits.commands_per_second).unwrap_or(u16::MAX).max(1);
         let head = self.view.next_offset();
         if self.is_empty() {
-            // Without subscribers, the old events need not be kept.
+            // There are no subscribers, so release this thread's copy of the events and the cached batches.
             self.view = RingView::default();
             self.bursts.clear();
         }
@@ -477,7 +479,7 @@ impl FeedHub {
                 self.pump(&mut conn)
             } else if !conn.pinged && conn.silent_for >= heartbeat {
                 conn.pinged = true;
-                // The payload is the offset of the next event, for subscribers that evaluate it.
+                // The ping carries the offset of the feed's next event, which subscribers may use or ignore.
                 conn.queue(Opcode::Ping, &head.to_le_bytes()).and_then(|()| self.pump(&mut conn))
             } else {
                 Ok(())
@@ -499,7 +501,7 @@ impl FeedHub {
             self.drained_by = Some(now + DRAIN_TIMEOUT);
             for index in 0..self.conns.len() {
                 let Some(mut conn) = self.conns[index].take() else { continue };
-                // Different pauses, so that not all subscribers reconnect at once.
+                // Suggest a different reconnect delay to each subscriber, so that they do not all reconnect at once.
                 let wait = 500 + index * 37 % 5000;
                 conn.close(CloseCode::Restart, &format!("the node stops; come back in {wait} ms"));
                 let outcome = self.pump(&mut conn);
@@ -515,7 +517,8 @@ impl FeedHub {
     }
 }
 
-/// Closes the connections of subscribers that are waiting to join, or that join later, even if the thread panicked.
+/// Closes the queue of new subscribers when the feed's thread ends, even by a panic. This disconnects the queued subscribers and any that
+/// arrive later.
 impl Drop for FeedHub {
     fn drop(&mut self) {
         drop(self.shared.joining.lock().take());

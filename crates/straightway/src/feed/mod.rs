@@ -1,12 +1,14 @@
 //! The live feed: sends events about objects to any number of subscribers.
 //!
-//! There are no queues for each subscriber. An event is encoded and framed once (`ring`), and a subscriber is a cursor into this
-//! ring (`conn`). History, resuming, lag and bounded memory all follow from that. One thread (`hub`) sends each subscriber its
-//! new events in one write, and never waits for a subscriber. `state` is what publishers and this thread share.
+//! Subscribers have no event queues of their own. Each event is encoded once and stored in a ring buffer (`ring`), and each subscriber has
+//! a cursor into that buffer (`conn`). This bounds memory, provides the history for resuming, and shows how far a subscriber lags. One
+//! thread (`hub`) sends each subscriber its new events in one write, and never waits for a subscriber. `state` holds the data shared by
+//! publishers and that thread.
 //!
-//! Requests have a second instance of all this (`request_feed`), and are published only while a client watches (`watchers`).
+//! HTTP request events use a second, separate feed (`request_feed`). They are published only while a client is watching them (`watchers`).
 //!
-//! *Knows:* the codec, sockets that were handed over. *Does not know:* the cache, but for its observer; HTTP.
+//! *Knows:* the codec, and sockets that are already upgraded to WebSocket. *Does not know:* HTTP, or any part of the cache except its
+//! `Observer` interface.
 mod conn;
 mod counts;
 mod filter;

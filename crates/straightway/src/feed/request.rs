@@ -21,7 +21,7 @@ pub(crate) struct RequestEvent {
     pub(crate) host: Option<String>,
     /// Path and query.
     pub(crate) target: String,
-    /// The name of the route that handled the request. For an object stored directly on the node, this and `result` are `None`.
+    /// The name of the route that handled the request. `None` for a request for an uploaded object, in which case `result` is also `None`.
     pub(crate) route: Option<String>,
     pub(crate) status: u16,
     pub(crate) result: Option<&'static str>,
@@ -42,11 +42,12 @@ pub(crate) struct RequestEvent {
 }
 
 impl RequestEvent {
-    /// Redacts secrets in the target, and truncates the client-supplied strings. Filters run on the redacted event, so a watcher cannot
-    /// guess a secret by trying prefixes.
+    /// Redacts secrets in the request target, and truncates the client-supplied strings. This runs before filtering, so that a subscriber
+    /// cannot discover a secret by testing which prefix filters match.
     pub(super) fn redact_and_truncate(mut self) -> Self {
         let cut = |text: &str, max_bytes| text[..text.floor_char_boundary(max_bytes)].to_owned();
-        // Encodes all but printable ASCII, because some terminals obey control characters that JSON does not escape.
+        // Percent-encode everything except printable ASCII. JSON leaves some control characters unescaped, and a terminal that displays the
+        // event might act on them.
         let target = utf8_percent_encode(&redacted(&self.target), CONTROLS).to_string();
         self.target = cut(&target, MAX_TARGET_BYTES);
         for name in [Some(&mut self.method), self.host.as_mut()].into_iter().flatten() {
@@ -78,7 +79,8 @@ impl RequestEvent {
 /// Selects HTTP request events by path prefix, status and cache result. An empty criterion matches every request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RequestFilter {
-    /// The required prefix of the request target. It is percent-decoded, so that it matches however a client has encoded the path.
+    /// The prefix that the request target must start with. Both are compared in percent-decoded form, so the client's encoding of the path
+    /// does not matter.
     prefix: Vec<u8>,
     statuses: Vec<RangeInclusive<u16>>,
     results: Vec<&'static str>,

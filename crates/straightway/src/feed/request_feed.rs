@@ -1,6 +1,7 @@
-//! The feed of requests: a second [`Feed`], which starts with the first watcher.
+//! The live feed of HTTP request events. It is a second [`Feed`], started when the first client subscribes to requests.
 //!
-//! It has its own ring, offsets and thread, so a flood of requests cannot displace or delay the events about objects.
+//! The request feed has its own ring buffer, offsets and thread, so a flood of requests cannot displace or delay the object events in the
+//! main feed.
 use std::sync::Arc;
 
 use straightway_codec::OptimizerMode;

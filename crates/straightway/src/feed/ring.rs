@@ -1,4 +1,4 @@
-//! The log of encoded events.
+//! The ring buffer of the feed's recent events, with their encoded WebSocket frames.
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -38,7 +38,7 @@ pub(crate) struct EventSlot {
     /// The compressed JSON for connections with permessage-deflate. `None` if compression does not help.
     deflated: OnceLock<Option<SharedPacket>>,
     zstd: OnceLock<Option<SharedPacket>>,
-    /// A copy of this event that is flagged for out-of-order delivery. Built on first use.
+    /// A copy of this event with the `URGENT` flag, for sending ahead of a lagging subscriber's backlog. Built on first use.
     ahead: OnceLock<Box<EventSlot>>,
     weight: Weight,
 }
@@ -61,7 +61,8 @@ pub(super) struct FinishedRequest {
     pub(super) event: RequestEvent,
 }
 
-/// Tracks the memory of one event's lazily built encodings. Dropping it subtracts that amount from the feed's total.
+/// Accounts for the memory of the encodings, such as JSON, that are built on demand for one event. `of_slot` counts this event's bytes, and
+/// is subtracted from the feed-wide total `all` on drop.
 #[derive(Debug)]
 struct Weight {
     all: Arc<AtomicUsize>,
@@ -170,7 +171,8 @@ impl EventSlot {
         }
     }
 
-    /// Returns the size in bytes of the event's rkyv frame, or of the request for a request event. Excludes lazily built encodings.
+    /// Returns the event's size in bytes: the length of its rkyv frame or, for an HTTP request event, the memory of its fields. Encodings
+    /// built on demand, such as JSON, are not counted.
     pub(crate) fn len(&self) -> usize {
         match &self.content {
             SlotContent::Archive(_) => self.frame.len(),
@@ -284,7 +286,8 @@ impl EventSlot {
     fn try_json(&self, forms: &EventEncoder) -> Result<Text, CodecError> {
         count(&forms.json, 1);
         let pool = forms.encoder.pool();
-        // JSON is a little longer than the archive, unless many characters have to be escaped.
+        // Estimate the JSON to be slightly longer than the rkyv encoding. If escaping makes it longer still, the loop retries with a larger
+        // buffer.
         let mut len = self.len() + 160;
         let mut buffer = loop {
             let mut buffer = pool.acquire(len)?;
@@ -297,7 +300,7 @@ impl EventSlot {
         };
         let text = buffer.len();
         if buffer.capacity() > 2 * text + 256 {
-            // The buffer is kept, so it must not be much larger than the text.
+            // Copy the JSON into a smaller buffer. The buffer lives as long as the event, so its spare capacity would waste memory.
             let mut fitting = pool.acquire(MAX_HEAD_BYTES + text)?;
             fitting.set_headroom(MAX_HEAD_BYTES)?;
             fitting.fill_from(&buffer, Reason::Gather);
@@ -335,7 +338,8 @@ impl<'a> EventSubject<'a> {
         self.0.tags.iter().map(ArchivedString::as_str)
     }
 
-    /// The scope of the purge, which determines the meaning of `key`, if this event is a purge.
+    /// Returns the scope of a purge event, which says for example whether `key` is an exact key, a prefix or a tag. Returns `None` for
+    /// other events.
     pub(crate) fn purge_scope(self) -> Option<Scope> {
         let scope = match self.0.scope {
             straightway_codec::event::ArchivedScope::Key => Scope::Key,
@@ -426,7 +430,7 @@ impl EventRing {
     pub(crate) fn push(&mut self, slot: Arc<EventSlot>, forms: &EventEncoder) {
         debug_assert_eq!(slot.offset, self.next, "offsets have no holes");
         let now = slot.at;
-        // Encodings that were made on request count too.
+        // Encodings that were built on demand, such as JSON, also count towards `max_bytes`.
         let mut made = forms.weight.load(Ordering::Relaxed);
         self.bytes += slot.len();
         self.next += 1;

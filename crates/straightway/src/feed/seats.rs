@@ -36,7 +36,7 @@ impl FeedPermit {
 pub(super) struct SubscriberSeat {
     seats: Arc<SubscriberSeats>,
     address: Option<IpAddr>,
-    /// The registration of the subscriber's filter, if the subscriber watches requests.
+    /// For a subscriber to HTTP request events, the guard that keeps matching requests being published. `None` for other subscribers.
     pub(super) watcher: Option<Box<RequestWatcher>>,
     /// Tracks whether the subscriber's token is still valid. `None` if the subscriber presented no token.
     pub(super) permit: Option<FeedPermit>,
@@ -66,7 +66,7 @@ impl SubscriberSeats {
             count(&self.refused, 1);
             return None;
         }
-        // All subscribers on this machine share a few addresses, so the limit for each address does not apply to them.
+        // Exempt loopback addresses from the per-address limit, because all local subscribers share them.
         let address = address.filter(|address| !address.to_canonical().is_loopback());
         let seat = SubscriberSeat { seats: self.clone(), address, watcher: None, permit: None };
         if let Some(address) = address {

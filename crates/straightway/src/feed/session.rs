@@ -1,4 +1,4 @@
-//! The protocol between the hub and a subscriber: greeting, commands with their replies, closing.
+//! The WebSocket protocol between the feed's thread and a subscriber: the greeting, commands and their replies, and closing.
 use std::io::{self, Read as _};
 use std::net::TcpStream as StdTcpStream;
 
@@ -46,7 +46,7 @@ impl FeedHub {
             wanted.epoch = None;
         }
         stream.set_nonblocking(true)?;
-        // Otherwise a short reply would wait for the acknowledgement of the one before.
+        // Disable Nagle's algorithm, which would delay a short reply until the previous one is acknowledged.
         stream.set_nodelay(true)?;
         set_socket_limits(&stream, &self.shared.limits)?;
         let mut socket = TcpStream::from_std(stream);
@@ -110,7 +110,7 @@ impl FeedHub {
             return Ok(true);
         };
         conn.cursor = from;
-        // A future offset comes from another run of the node.
+        // A different epoch, or an offset that the feed has not reached yet, means that the subscriber's position is from before a restart.
         if wanted.epoch.is_some_and(|epoch| epoch != self.shared.epoch) || from > next {
             self.send_gap(conn, oldest, GapReason::Restarted)?;
             conn.may_lag += next - oldest;
@@ -122,7 +122,7 @@ impl FeedHub {
             return Ok(false);
         }
         conn.cursor = from;
-        // The kept events that a subscriber resumes from do not count as lag.
+        // Raise the lag limit by the number of events to replay, so that a resuming subscriber is not treated as too slow.
         conn.may_lag += next - conn.cursor;
         Ok(true)
     }
@@ -152,7 +152,7 @@ impl FeedHub {
             put_head(&mut message, Opcode::Binary)?;
             Ok(message)
         };
-        // All subscribers that join before the next event get the same greeting.
+        // Cache the encoded greeting, because it is the same for all subscribers that join before the next event.
         shared.forms.encoder.cached::<Hello>(head, SWEEP_INTERVAL, encode)
     }
 
@@ -170,7 +170,7 @@ impl FeedHub {
             }
             reads += 1;
             match conn.socket.read(&mut scratch) {
-                // The connection is closing. Its queue is sent first.
+                // Treat EOF during the closing handshake as the peer's close frame, so that the queued frames are still sent.
                 Ok(0) if conn.closing.is_some() => {
                     conn.acknowledge_close(None);
                     break;
@@ -179,8 +179,8 @@ impl FeedHub {
                     outcome = Err(io::ErrorKind::UnexpectedEof.into());
                     break;
                 }
-                // Input after the close frame is read and discarded. Otherwise the system would reset the connection, and the
-                // peer might lose the reason.
+                // Keep reading and discarding input while closing. Unread data would make the kernel reset the connection, and the peer
+                // might then miss the close frame with its reason.
                 Ok(_) if conn.closing.is_some_and(|closing| closing.deaf) => {}
                 Ok(read) => self.handle_input(&mut conn, &mut scratch[..read]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -202,7 +202,8 @@ impl FeedHub {
         conn.pinged = false;
         let mut at = 0;
         while at < bytes.len() {
-            // Taken out of the connection while its messages are handled, because they borrow from it.
+            // Move the reader out of `conn` for now. The parsed message borrows from the reader, while `handle_message` needs `conn`
+            // mutably.
             let mut reader = conn.reader.take();
             let read = reader.read(&mut bytes[at..]);
             let (taken, verdict) = match read {
@@ -321,7 +322,7 @@ impl FeedHub {
         conn.stats_seen = 0;
         conn.ahead_to = 0;
         let resumed = if wanted.from.is_none() {
-            // Only the filter changes, not the position, so no event is lost.
+            // The subscriber gave no start offset, so leave its cursor in place. Changing the filter then skips no events.
             conn.on_lag = wanted.on_lag;
             true
         } else {

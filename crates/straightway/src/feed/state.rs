@@ -102,8 +102,8 @@ impl FeedState {
     }
 
     pub(super) fn publish_stats(&self, stats: &Stats) {
-        // The offset of the next event. Statistics have no offset of their own, and are only sent after all events before this
-        // one.
+        // Statistics do not consume an offset. Stamp them with the next event's offset, so that a subscriber gets them only after all
+        // earlier events.
         let offset = self.ring.read().next_offset();
         let stamp = Stamp { priority: 0, ttl_ms: STATS_TTL_MS, offset, time_us: now_us() };
         let message = self.forms.encoder.encode(stamp, stats);

@@ -55,7 +55,7 @@ impl Reserved {
         self.seat.permit = permit;
     }
 
-    /// Keeps `watcher` registered for as long as the subscriber is connected.
+    /// Stores `watcher`, the guard that keeps matching HTTP requests being published, until the subscriber disconnects.
     pub(crate) fn set_watcher(&mut self, watcher: Option<RequestWatcher>) {
         self.seat.watcher = watcher.map(Box::new);
     }

@@ -67,8 +67,8 @@ impl RingView {
 pub(super) struct FilterTable {
     by_value: HashMap<Filter, u32>,
     entries: HashMap<u32, SharedFilter>,
-    /// The ID for the next new filter. IDs are never reused, because an event batch cached for a removed filter must not reach the
-    /// subscribers of a different filter.
+    /// The ID for the next new filter. IDs are never reused, because event batches are cached by filter ID, and a new filter could
+    /// otherwise get the batch of a removed one.
     next: u32,
 }
 
@@ -131,7 +131,8 @@ impl FilterTable {
         let index = slot.offset.checked_sub(entry.from).and_then(|at| usize::try_from(at).ok());
         match index.and_then(|index| entry.verdicts.get(index)) {
             Some(verdict) => *verdict,
-            // A subscriber has resumed at an event before the first verdict.
+            // The event is older than the cached results, as happens when a subscriber resumes from an earlier offset. Evaluate the filter
+            // directly.
             None => entry.filter.matches(slot),
         }
     }

@@ -1,4 +1,4 @@
-//! The clients that watch requests. Their filters decide whether a request becomes an event at all.
+//! Tracks the clients that subscribe to HTTP request events. A request is published only if it matches the filter of one of them.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -38,8 +38,9 @@ pub(super) fn check_client(exchange: &Exchange, parts: &Parts) -> Option<Problem
     check_rate_limit(exchange)
 }
 
-/// Records in `exchange` whether another cluster member forwarded the request, and for which client. The admission check
-/// ([`check_request`]) skips this work when it can, to keep cache hits fast, so proxied requests do it here.
+/// Records in `exchange` whether another cluster member forwarded the request, and for which client. Proxied requests call this because
+/// [`check_request`] may skip that step to keep cache hits fast. It does nothing if trusted proxies or rate limits are configured, since
+/// the step has then already run.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     if node.cluster().is_some() && node.requests.trust_proxy.is_empty() && node.rates.is_none() {
@@ -79,8 +80,8 @@ fn check_rate_limit(exchange: &Exchange) -> Option<Problem> {
     Some(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).with(RETRY_AFTER, seconds.into()))
 }
 
-/// Returns a 401 or 403 error if the client may not read the requested path. The health check path is exempt and left to the `GET` handler,
-/// because load balancers have no token.
+/// Returns a 401 or 403 error if the client may not read the requested path. Health checks are exempt, because load balancers send them
+/// without a token. The `GET` handler checks access to that path itself.
 pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
     let is_listed =
@@ -114,8 +115,8 @@ fn is_node_token_whoami(node: &NodeState, parts: &Parts) -> bool {
 
 /// Whether another cluster member sent this `GET` or `HEAD` to a model hub mirror.
 ///
-/// Such a request skips the token check, because that member has already authorized its client. The member may also need paths that the
-/// client's token does not cover, for example to resolve a branch to a commit.
+/// Such a request skips the token check, because the sending member has already authorized its client. To serve that client, the member may
+/// also need paths that the client's token does not cover, for example to resolve a branch to a commit.
 fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
     matches!(parts.method, Method::GET | Method::HEAD)
         && is_member(&parts.headers, node.cluster())
@@ -127,10 +128,11 @@ pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
     proxied::find_route(node, node.proxy()?, parts).ok()?
 }
 
-/// Checks the client's address against the applicable `allow_clients` list.
+/// Checks the client's address against the `allow_clients` list of the matching route, or against the node-wide list if the request is for
+/// an uploaded object.
 ///
-/// Returns `Some(true)` if the route's list contains the client, `Some(false)` if the client is not listed, and `None` if there is no list.
-/// A listed client also gets `None` outside all routes, because it still needs a token for private objects there.
+/// Returns `Some(true)` if the route lists the client, which then needs no token, and `Some(false)` if the client is not listed. `None`
+/// leaves the decision to the token check: either there is no list, or a listed client is requesting an uploaded object.
 fn check_allow_clients(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);

@@ -1,7 +1,8 @@
 //! Response bodies that are served while their bytes arrive.
 //!
-//! A slow reader that falls behind continues from this node's cache once the object is stored there. If it is not stored soon, or
-//! there is no room for it, the rest is fetched again at the reader's pace. The client notices neither.
+//! If a client reads too slowly to follow the incoming transfer, its response continues from this node's cache once the object is stored
+//! there. If the object is not stored soon or does not fit, the remaining bytes are fetched again at the client's pace. Both switches are
+//! invisible to the client.
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -129,7 +130,8 @@ impl ArrivingBody {
                     }
                     Ok(SourceStep::End) => return self.fail(None),
                     Err(error) => return self.fail(Some(error)),
-                    // The reader fell behind. If that happens twice without progress, there is no source left.
+                    // `Elsewhere` means that the client fell behind this source and needs another one. Give up if the body has already
+                    // switched sources at this offset.
                     Ok(SourceStep::Elsewhere) if self.resumed == Some(self.rest.start) => {
                         return self.fail(None);
                     }

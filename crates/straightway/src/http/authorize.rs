@@ -71,8 +71,9 @@ pub(super) fn is_listed(exchange: &Exchange, route: &Route) -> Option<bool> {
     Some(is_listed || exchange.client.is_member())
 }
 
-/// Checks that the request may purge the response cached for `target`. Requires write permission for the path and, if the resource has
-/// alias paths, for one of them. The path alone does not identify the resource, because the query may select another upstream host.
+/// Checks that the request may purge the response cached for `target`. The token needs write permission for the path. If the route knows
+/// the resource under other paths (aliases), the token also needs it for one of those, because the query can make the same path refer to a
+/// different upstream host.
 pub(super) fn authorize_purge(
     node: &NodeState,
     headers: &HeaderMap,
@@ -86,7 +87,8 @@ pub(super) fn authorize_purge(
 
 fn token_error(node: &NodeState, refused: TokenRefusal, act: GuardedAction<'_>) -> Problem {
     match (refused, act) {
-        // Container tools would take the realm of a `Bearer` challenge for the URL of a token service.
+        // Send container clients only a `Basic` challenge. They would treat the realm of a `Bearer` challenge as the URL of a token
+        // service.
         (TokenRefusal::Unknown, GuardedAction::Read(path))
             if path.starts_with("/v2/")
                 && node.proxy().is_some_and(|origins| origins.routes.load().has_mirror()) =>
@@ -111,7 +113,8 @@ pub(crate) fn may_read(node: &NodeState, headers: &HeaderMap, key: &str) -> bool
         || authorize(node, headers, GuardedAction::Read(&path_of(key))).is_ok()
 }
 
-/// Checks that the client may list the folder `key`, or see the object `key` in a listing. Always succeeds if `--web` applies to `key`.
+/// Checks that the client may list the folder `key`, or see the object `key` in a listing. Always succeeds if `key` is served as part of a
+/// static website (`--web`), which includes directory listings.
 pub(super) fn authorize_list(
     node: &NodeState,
     headers: &HeaderMap,
@@ -138,8 +141,9 @@ pub(crate) fn require_token(node: &NodeState, headers: &HeaderMap) -> Result<(),
 
 /// Whether a browser sent the request from a web page that is neither allowed by `--allow-origin` nor served by this node.
 ///
-/// Browsers send `Origin` with every state-changing request. After DNS rebinding, an attacker's page has the same origin as the node and
-/// needs no preflight, so a same-origin page is accepted only if `Host` is trusted.
+/// Browsers send `Origin` with every state-changing request. A matching `Origin` and `Host` is not enough, because DNS rebinding can point
+/// an attacker's domain at the node, and the attacker's page then needs no preflight. `Host` must therefore also be a trusted name or an IP
+/// address.
 fn is_untrusted_web_origin(node: &NodeState, headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let Ok(origin) = origin.to_str() else { return true };
@@ -150,8 +154,8 @@ fn is_untrusted_web_origin(node: &NodeState, headers: &HeaderMap) -> bool {
     !is_own && !node.cors_origins().is_some_and(|pages| pages.iter().any(is_listed))
 }
 
-/// Checks that the request's token allows `act` both on the given path and on its normalized form ([`key::normalize`]), which the node
-/// falls back to if the path has no object.
+/// Checks that the request's token allows `act`, both on the literal path and on its normalized form ([`key::normalize`]). Both matter
+/// because the node tries the normalized path if the literal one has no object.
 fn check_token(
     node: &NodeState,
     headers: &HeaderMap,
@@ -162,7 +166,8 @@ fn check_token(
     else {
         return Ok(());
     };
-    // The tokens know every other reading of a path. They do not know that an encoded `?` ends the part of a key that is resolved.
+    // The check above covers every interpretation of the path except one: key normalization stops at a percent-encoded `?`. Check that case
+    // here.
     if !path.as_bytes().contains(&b'%') {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! The lifetime of an object, from the caching headers of its PUT. A pure function.
 //!
-//! `no-store`, `no-cache`, `must-revalidate` and `max-age=0` in a PUT are instructions for the caches of readers, because the
-//! client does want the object stored here. They are returned to readers, and do not affect the lifetime here.
+//! `no-store`, `no-cache`, `must-revalidate` and `max-age=0` in a PUT do not affect the object's lifetime on this node, because the
+//! uploader evidently wants the object stored. They are meant for downstream caches, and are returned to clients that read the object.
 use std::time::Duration;
 
 use http::HeaderValue;
@@ -40,7 +40,7 @@ fn cdn_cache_control_ttl(headers: &HeaderMap) -> Option<u64> {
     let members = structured::dictionary(&text).filter(|members| !members.is_empty())?;
     let seconds = |name: &[u8]| {
         let (_, value) = members.iter().find(|(key, _)| *key == name)?;
-        // A value of another type is not a number, so it sets no lifetime.
+        // Treat a value that is not an integer as 0, which means that it sets no TTL.
         Some(if let Value::Integer(seconds) = value { *seconds } else { 0 })
     };
     let seconds = seconds(b"s-maxage").or_else(|| seconds(b"max-age")).unwrap_or(0);

@@ -26,7 +26,7 @@ struct ReportedClient {
     is_member: bool,
     /// Whether the connection may carry requests of several clients, because it comes from a trusted proxy or a cluster member.
     is_shared: bool,
-    /// The state of a connection-based authentication handshake with an origin. Created on first use.
+    /// The state of an NTLM or Negotiate login at an origin, which must complete on a single connection. Created on first use.
     handshake: Option<LoginHandshake>,
 }
 
@@ -94,8 +94,8 @@ impl ConnectionClient {
         self.reported.lock().is_member
     }
 
-    /// Returns the state of this connection's authentication handshake with an origin. Returns `None` for a connection from a proxy or a
-    /// cluster member, because many clients share it.
+    /// Returns this connection's state for an NTLM or Negotiate login at an origin. Returns `None` for a connection from a proxy or a
+    /// cluster member, because its many clients must not share a login.
     pub(super) fn handshake(&self) -> Option<LoginHandshake> {
         let mut reported = self.reported.lock();
         (!reported.is_shared).then(|| reported.handshake.get_or_insert_default().clone())

@@ -27,14 +27,14 @@ pub(crate) const COMMAND_HEADER: &str = "straightway-command";
 pub(crate) const COMMAND_NAME: &str = "name";
 /// Value of [`COMMAND_HEADER`]: the request is for an object uploaded to this node, and must not go to an origin.
 pub(crate) const COMMAND_UPLOADED: &str = "own";
-/// The [`COMMAND_HEADER`] header value for a dry run of a deletion, which is sent as `OPTIONS`. A 200 response lists the kept artifacts
-/// that the deletion would remove. Any other status means that it would remove none.
+/// The [`COMMAND_HEADER`] value for a dry run of a deletion, sent as an `OPTIONS` request. A 200 response lists the eviction-protected
+/// models, images and packages that the deletion would remove. Any other status means that there are none.
 pub(crate) const COMMAND_PREVIEW: &str = "preview";
 /// The `OPTIONS` response header that tells the CLI whether a `PUT` to the path would be stored ([`TO_CACHE`]) or forwarded
 /// ([`TO_ORIGIN`]).
 ///
-/// Its presence also shows that the node never forwards a CLI upload: a `PUT` or `HEAD` marked [`COMMAND_UPLOADED`] gets 409 if it matches
-/// a route.
+/// A node that sends this header never forwards a CLI upload to an origin. If a `PUT` or `HEAD` marked [`COMMAND_UPLOADED`] matches a
+/// route, the node responds with 409 instead.
 pub(crate) const PUT_DESTINATION_HEADER: &str = "straightway-put";
 pub(crate) const TO_CACHE: &str = "cache";
 pub(crate) const TO_ORIGIN: &str = "origin";
@@ -45,7 +45,8 @@ pub(crate) const RETRY_HOST_HEADER: &str = "straightway-host";
 /// The response header that tells the CLI which path and query to use when it retries a read.
 pub(crate) const RETRY_TARGET_HEADER: &str = "straightway-target";
 
-/// Builds the 204 response to the CLI's `OPTIONS` request, with the [`PUT_DESTINATION_HEADER`] header set to `put_goes`.
+/// Builds the 204 response to the CLI's `OPTIONS` request. `put_goes` says where a `PUT` to the path would go (`cache` or `origin`), and is
+/// sent in [`PUT_DESTINATION_HEADER`].
 pub(super) fn options_response(put_goes: &'static str) -> Response<Body> {
     let mut response = empty_response(StatusCode::NO_CONTENT);
     response.headers_mut().insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_NAME));
@@ -77,7 +78,8 @@ pub(super) async fn answer(
                 matches!(proxied::find_route(exchange.node(), origins, parts), Ok(Some(_)));
             return Ok(Some(options_response(if is_routed { TO_ORIGIN } else { TO_CACHE })));
         }
-        // The proxy answers another member's import or export, and never passes it on.
+        // This `PUT` is part of another cluster member's bundle import or export. Let it through to the proxy, which handles it and never
+        // forwards it to the origin.
         Method::PUT if parts.headers.contains_key(BUNDLE_CALL) => {
             let route = proxied::find_route(exchange.node(), origins, parts)?;
             return route.map(|_| None).ok_or_else(Problem::not_found);
@@ -111,7 +113,8 @@ pub(super) async fn answer(
         authorize_purge(node, headers, route.ok_or_else(Problem::not_found)?, &target)?;
         return remove(exchange, headers, found.spelled_key, is_preview).await.map(Some);
     }
-    // Such as a mirror's blob, or a response of a former route.
+    // A URL that no route resolves may still be a cache key, for example of a file that a mirror stores by digest, or of a response whose
+    // route was removed.
     let may_be_key = is_typed && is_url(&name);
     let is_own = match proxied::find_route(node, origins, parts) {
         Ok(route) => route.is_none(),
@@ -133,7 +136,7 @@ pub(super) async fn answer(
     } else {
         return Ok(None);
     }
-    // No path says who may remove such a response.
+    // Require the general purge permission. No request path maps to this cache key, so path-based permissions cannot apply.
     if may_be_key && authorize(node, headers, GuardedAction::Purge).is_ok() {
         return remove(exchange, headers, name.into_owned(), is_preview).await.map(Some);
     }
@@ -165,7 +168,7 @@ fn retry_response(found: &ResolvedKey) -> Result<Response<Body>, Problem> {
         let value = HeaderValue::from_str(text).map_err(|_| Problem::not_found())?;
         response.headers_mut().insert(name, value);
     }
-    // It depends on a field of the request.
+    // Forbid caching, because this response depends on the `straightway-command` request header.
     response.headers_mut().insert("cache-control", HeaderValue::from_static("no-store"));
     Ok(response)
 }
@@ -183,7 +186,7 @@ async fn remove(
     }
     let answer =
         purge::purge(node, Purge::Key(key), requester(node, headers, exchange.client_ip())).await?;
-    // A member that does not answer may have had it.
+    // Report success for an incomplete purge even if nothing was removed, because an unreachable cluster member may have had the object.
     if answer["purged"] != 0 || answer["complete"] == false {
         let has_kept = answer.get("kept").is_some();
         Ok(if has_kept {

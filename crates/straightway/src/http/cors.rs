@@ -44,9 +44,10 @@ struct Preflight {
 }
 
 impl CorsContext {
-    /// Evaluates the request against the allowed origins, among which `*` lets any site read. Returns `None` if no origins are configured.
+    /// Builds the CORS context for a request from the configured list of allowed origins. A `*` in that list lets any site read. Returns
+    /// `None` if no origins are configured.
     pub(super) fn for_request(node: &NodeState, parts: &Parts) -> Option<Box<Self>> {
-        // Boxed: the requests of other nodes do not carry its state.
+        // Box the context, so that it does not enlarge every request's future on nodes without CORS.
         node.cors_origins().map(|allowed| Box::new(Self::from_allowed_origins(&allowed, parts)))
     }
 
@@ -73,7 +74,8 @@ impl CorsContext {
             return;
         }
         if let (Some(question), Some(_)) = (&self.question, &self.allowed) {
-            // The result of `OPTIONS` itself does not matter, because a preflight is about another request.
+            // Replace the handler's response with a 204. A preflight asks about a later request, so the outcome of the `OPTIONS` request
+            // itself is irrelevant.
             *response = Response::new(Body::Empty);
             *response.status_mut() = StatusCode::NO_CONTENT;
             let headers = response.headers_mut();
@@ -96,8 +98,8 @@ impl CorsContext {
     }
 }
 
-/// Adds `Vary: origin`. Otherwise a browser could reuse a cached response without CORS headers, such as for an `<img>`, for a script's
-/// request.
+/// Adds `Vary: origin` unless `Vary` already covers it. Otherwise a browser could cache a response that has no CORS headers, for example
+/// for an `<img>`, and reuse it for a script's request that needs them.
 fn add_vary_origin(headers: &mut HeaderMap) {
     let has_origin = headers
         .get_all(VARY)

@@ -1,4 +1,4 @@
-//! DELETE: durable before it is answered.
+//! Handles `DELETE`. The response is sent only after the removal is durable.
 use std::sync::Arc;
 
 use http::request::Parts;
@@ -22,7 +22,8 @@ pub(crate) async fn answer(
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let objects = &exchange.node().objects;
     match objects.remove(&key, WriteCondition::from_headers(headers)).await {
-        // A WebDAV client would conclude from 404 that the folder is gone (RFC 4918 §9.6.1).
+        // Respond with 409 for a folder that still has objects. A WebDAV client would take a 404 to mean that the folder is gone (RFC 4918
+        // §9.6.1).
         Err(ObjectError::NotFound) if key.ends_with('/') && objects.is_folder(&key).await? => {
             let detail =
                 "this is a folder that has objects; delete each of them, or purge the prefix";

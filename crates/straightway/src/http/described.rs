@@ -43,7 +43,8 @@ impl UploadDescription {
             md5: digest::announced_md5(headers).map_err(|error| bad_request(error.to_string()))?,
         };
         let ttl = cache_control::lifetime(headers);
-        // `shared_second` counts towards the size limit. It is set for this check, because its real value is known only at the store.
+        // Assume the worst case for the size check below: the `shared_second` flag takes space when set, and its real value is not known
+        // until the object is stored.
         let list = kept::headers_to_store(headers, &settings.keep_headers);
         let fields = StoredFields { list, shared_second: true };
         // Refuse headers that are too long before the client sends the body.

@@ -1,8 +1,7 @@
 //! Digests of bodies. Responses have `Repr-Digest` (RFC 9530). Requests are checked against `Repr-Digest`, `Content-Digest`,
 //! `Digest` (RFC 3230) and `Content-MD5` (RFC 1864).
 //!
-//! No content coding is applied or removed: the content of a PUT is the representation, and all of these fields speak of the
-//! same bytes.
+//! The node never applies or removes a content coding, so all of these headers describe the same bytes: the body of the PUT.
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::general_purpose::STANDARD;
@@ -76,7 +75,7 @@ fn legacy_digest_values<'a>(
     values.flat_map(|value| members(value.as_bytes())).filter_map(|member| {
         let at = member.iter().position(|byte| *byte == b'=')?;
         let encoded = &member[at + 1..];
-        // Some clients write the newer field's value under the older name.
+        // Also accept the `:BASE64:` syntax of `Repr-Digest`, which some clients use in the legacy `Digest` header.
         member[..at]
             .eq_ignore_ascii_case(algorithm)
             .then(|| between_colons(encoded).unwrap_or(encoded))

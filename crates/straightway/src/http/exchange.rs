@@ -1,8 +1,8 @@
 //! The state that the two halves of a connection share: the service that answers requests, and the socket that sends.
 //!
-//! hyper is between them and passes on only bytes. The service knows how a body should be sent and which object it pins. The
-//! socket knows when bytes are sent, and when the last one was. Both record that here. A sweep that runs a few times a second
-//! (see `server::worker`) reads it to find connections that exceed a time limit, so requests need no timers.
+//! hyper sits between the two and passes on only bytes, so they exchange everything else through this state. The service records how to
+//! send a body and which cached object it pins. The socket records when bytes are sent and when the response is complete. A periodic check
+//! (the sweep, see `server::worker`) reads this state a few times per second to enforce timeouts, so requests need no timers.
 //!
 //! Only the thread of the connection writes these fields. They are atomic because the type must be `Sync`.
 mod drain;
@@ -36,13 +36,13 @@ use crate::served::ServedNote;
 use crate::state::NodeState;
 use crate::top::SampledTransfer;
 
-/// Sends of bodies this large are timed, to compare the zero-copy methods. Smaller bodies are only sampled, because reading the clock twice
-/// takes 50 ns.
+/// The send time is always measured for bodies of at least this size, to compare the zero-copy methods. Smaller bodies are only sampled,
+/// because the two clock reads cost 50 ns.
 const ALWAYS_MEASURED_BYTES: u64 = 16 * 1024;
 /// The send time is measured for one in this many small bodies, and also whenever the send method changes.
 const SAMPLE_EVERY: u64 = 8;
-/// Copying `len` bytes into a socket has a deferred cost of about `len / COPIED_BYTES_PER_NS` nanoseconds. It arises after the system call
-/// returns, from freeing pages and refilling the CPU caches.
+/// The rate for estimating the hidden cost of copying into a socket: `len` bytes cost about `len / COPIED_BYTES_PER_NS` nanoseconds. Timing
+/// the system call misses this cost, which comes later, from freeing pages and refilling the CPU caches.
 const COPIED_BYTES_PER_NS: u64 = 5;
 /// How long the rest of a refused body is read and discarded before the connection is closed.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -205,7 +205,8 @@ impl Exchange {
             Self::new(node.clone(), *worker, clock_ms.clone(), *encrypted, client.peer());
         stream.client = ConnectionClient::for_stream(client);
         stream.is_stream = true;
-        // As in HTTP/1.1, where one record sees all requests.
+        // Record the request's start on the connection too, and give the stream the previous start time. This matches HTTP/1.1, where one
+        // `Exchange` sees all requests of a connection.
         let now_ns = connection.node.now_ns().max(1);
         stream.started_ns = AtomicU64::new(connection.started_ns.swap(now_ns, Ordering::Relaxed));
         stream.with_s3(connection.is_s3())
@@ -342,7 +343,7 @@ impl Exchange {
         }
     }
 
-    /// Marks the current body as copied rather than zero-copy, unless `bytes` points into the in-memory cache.
+    /// Marks the current body as copied rather than zero-copy, unless `bytes` points into a frame (a buffer of the in-memory body cache).
     pub(crate) fn mark_copied_unless_framed(&self, bytes: &[u8]) {
         if !self.node.storage.is_in_frame(bytes) {
             self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
@@ -443,7 +444,7 @@ impl Exchange {
         let sent = self.sent.load(Ordering::Relaxed);
         self.sent.store(0, Ordering::Relaxed);
         if !self.is_stream {
-            // The bytes of a stream are counted with those of its connection.
+            // Skip HTTP/2 streams, because their connection already counts the same bytes.
             bump(&self.counters().sent_bytes, sent);
         }
         if let Some(outcome) = self.route.outcome() {
@@ -509,8 +510,8 @@ impl Exchange {
         }
     }
 
-    /// Closes the connection if a timeout has expired, or if the cache is reclaiming an object that has no other source. Every timeout is
-    /// extended by `slack_ms`, the maximum lag of the thread's coarse clock, so that none fires early.
+    /// Marks the connection for closing if a timeout has expired, or if the cache is reclaiming the object being sent and no origin can
+    /// supply the rest. Every timeout is extended by `slack_ms`, the maximum lag of the thread's coarse clock, so that none fires early.
     pub(crate) fn check_timeouts(&self, now_ms: u64, slack_ms: u64) {
         if self.cut_reason().is_some() {
             return;
@@ -525,13 +526,13 @@ impl Exchange {
         let stalled_ms = self.stalled_ms.load(Ordering::Relaxed);
         let cut = match self.phase() {
             Phase::Head if lasts(since_ms, limits.header_timeout) => CutReason::Header,
-            // Its task closes it.
+            // The node is shutting down. Wake the connection's task, so that it can close the connection.
             Phase::Head if self.node.is_draining() && lasts(since_ms, NEW_CONNECTION_GRACE) => {
                 return self.wake();
             }
             Phase::Idle | Phase::Waiting if lasts(since_ms, limits.idle_timeout) => CutReason::Idle,
             Phase::Idle if self.node.is_draining() => return self.wake(),
-            // Its task parks it.
+            // The connection is no longer busy. Wake its task, which frees the buffers until the next request.
             Phase::Idle if lasts(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) => {
                 return self.wake();
             }
@@ -545,7 +546,7 @@ impl Exchange {
             }
             Phase::Handling | Phase::Flushing if self.is_revoked() => CutReason::Revoked,
             Phase::Handling | Phase::Flushing if self.ask_to_unpin(now_ms) => return self.wake(),
-            // Its socket looks whether the client is still there.
+            // The origin has been silent for a while. Wake the connection's task to check whether the client has disconnected.
             Phase::Handling if stalled_ms == 0 && self.is_silent(now_ms) => return self.wake(),
             _ => return,
         };

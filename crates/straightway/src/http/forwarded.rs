@@ -26,8 +26,8 @@ pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> 
     client
 }
 
-/// Returns the client address forwarded by another cluster member, which is the first entry of the forwarding header. A member overwrites
-/// that header, so later entries come from proxies between the members.
+/// Returns the client address that another cluster member forwarded. It is the first entry of the forwarding header, because the member
+/// replaces the whole header. Any later entries were added by proxies between the two members.
 pub(super) fn client_of_member(headers: &HeaderMap) -> Option<IpAddr> {
     *listed_addresses(headers).first()?
 }
@@ -43,8 +43,8 @@ pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
 
 /// Parses the addresses in the forwarding header, in order. An invalid entry becomes `None`.
 ///
-/// `X-Forwarded-For` takes precedence over `Forwarded`, because most proxies set only the former and pass a client's `Forwarded` on
-/// unchanged.
+/// `X-Forwarded-For` takes precedence over `Forwarded`. Most proxies set only `X-Forwarded-For` and pass `Forwarded` on unchanged, so a
+/// client could forge the latter.
 fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
     let all = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     if headers.contains_key(X_FORWARDED_FOR) {

@@ -1,4 +1,4 @@
-//! GET and HEAD: the stored object or, if there is none, the answer of another protocol.
+//! Handles GET and HEAD for uploaded objects. If no object is found, a protocol such as Bazel's or `--web` may supply the response.
 use std::sync::Arc;
 
 use http::request::Parts;
@@ -20,7 +20,8 @@ pub(crate) async fn answer(
     parts: &mut Parts,
 ) -> Result<Response<Body>, Problem> {
     let Parts { method, uri, headers, .. } = parts;
-    // All other private paths are refused by now.
+    // The health check path is the only one that gets here without read permission. Give an unauthorized client the health status, never an
+    // object stored under that path.
     if uri.path() == health::PATH
         && (authorize(exchange.node(), headers, GuardedAction::Read(health::PATH)).is_err()
             || !exchange.node().client_lists.allows(exchange.client_ip()))
@@ -35,7 +36,7 @@ pub(crate) async fn answer(
         },
         Err(error) => error.into(),
     };
-    // Another protocol may have an answer.
+    // No object was found. A protocol may still respond, for example with a directory listing under `--web`.
     match protocols::handle_not_found(exchange, method, uri, headers) {
         Some(answer) => answer.await,
         None => Err(missing),

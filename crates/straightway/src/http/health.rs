@@ -1,4 +1,4 @@
-//! The health of the node for load balancers, which know the data listener only.
+//! The health check on the client-facing port, for load balancers that do not use the admin listener.
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Response};

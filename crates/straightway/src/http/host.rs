@@ -1,7 +1,7 @@
 //! Which absolute request targets name this node (RFC 9112 §3.2.2).
 //!
-//! A client that uses the node as a proxy sends `GET http://other.example/KEY`. Without this check it would get the node's own
-//! object `KEY`.
+//! A client that treats the node as a forward proxy sends `GET http://other.example/KEY`. Without a check of the host, that client would
+//! wrongly get the object uploaded to this node under `KEY`.
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 
@@ -16,7 +16,8 @@ use crate::config::settings::ServedHost;
 /// Whether the request target is addressed to this node. True if it is not an absolute URL, or if its host is this machine or is listed in
 /// `further`.
 pub(crate) fn is_served(target: &Uri, further: &[ServedHost]) -> bool {
-    // The target of CONNECT has a host and no scheme: it is no resource.
+    // Only a target with both a scheme and a host is an absolute URL. A CONNECT target has only a host and names no resource, so it is not
+    // checked.
     let (Some(_), Some(host)) = (target.scheme(), target.host()) else { return true };
     is_named(host, further, &machine_name()) || parse_ip(host).is_some_and(is_local_address)
 }

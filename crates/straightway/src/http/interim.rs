@@ -1,7 +1,7 @@
 //! Interim responses (1xx) of an origin on their way to the client (RFC 9110 §15.2).
 //!
-//! hyper's server sends none. So their heads are queued here, and the socket under hyper writes them when hyper has nothing of its
-//! own to write. The service keeps its response back until then ([`InterimResponses::close_and_drain`]).
+//! hyper's server cannot send 1xx responses. They are queued here instead, and the socket wrapper writes them whenever hyper has nothing to
+//! write. The request handler delays the final response until the queue is empty ([`InterimResponses::close_and_drain`]).
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};

@@ -76,7 +76,7 @@ fn resolve_dot_segments(key: &str) -> Option<String> {
     let (path, query) = key.find('?').map_or((key, ""), |at| key.split_at(at));
     let end = path.split('/').count() - 1;
     let is_resolved = path.split('/').enumerate().all(|(at, segment)| match segment {
-        // An empty last segment is a slash at the end, and stays.
+        // An empty segment is allowed only at the end, where it stands for a trailing slash.
         "" => at == end,
         "." | ".." => false,
         _ => true,

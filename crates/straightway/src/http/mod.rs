@@ -1,7 +1,7 @@
 //! HTTP semantics of the data listeners (RFC 9110): what a request means for the cache.
 //!
-//! Decisions ([`range`], [`conditional`], [`key`], [`etag`], [`digest`], `cache_control`, `plan`, `kept`) are pure functions;
-//! `route` and its neighbours put them together. *Does not know:* sockets, TLS, threads.
+//! The modules that make decisions ([`range`], [`conditional`], [`key`], [`etag`], [`digest`], `cache_control`, `plan`, `kept`) consist of
+//! pure functions. `route` and the request handlers combine them. *Does not know:* sockets, TLS, threads.
 pub(crate) mod accept;
 mod admission;
 mod arriving;

@@ -35,7 +35,7 @@ pub(super) async fn serve_key(
 ) -> Result<Option<Response<Body>>, Problem> {
     let objects = &exchange.node().objects;
     for _ in 0..MAX_LOOKUPS {
-        // Checked for each lookup, because the key may have been normalized since the last one.
+        // Repeat the protocol's check in every iteration, because the previous one may have replaced `key` with its normalized form.
         if let Some(answer) = may_serve(exchange, &key)
             && !answer.await?
         {
@@ -56,7 +56,7 @@ pub(super) async fn serve_key(
                 }
             }
             ObjectLocation::Elsewhere(remote) => {
-                // Boxed: a connection that is served from this node's cache does not carry the state of a fetch.
+                // Box this future, so that its state does not enlarge the future of every local cache hit.
                 let answer = Box::pin(serve_remote(exchange, &remote, method, headers));
                 if let Some(mut response) = answer.await? {
                     if remote.description().meta().content_type.is_none() {
@@ -99,7 +99,8 @@ async fn serve_remote(
             if remote.copy_to_cache().await? {
                 return Ok(None);
             }
-            // An object that cannot be kept here is sent as a whole, because ranges may be ignored (RFC 9110 §14.2).
+            // A multi-range response needs a local copy, but the object could not be cached here. Send the whole object instead, which RFC
+            // 9110 §14.2 allows.
             plan = ReadPlan::Whole;
             arriving_body(exchange, 0..len, remote.fetch_range(0..len).await?)
         }
@@ -217,7 +218,7 @@ pub(super) async fn single_range_body(
 ) -> Result<Body, CacheError> {
     let len = range.end - range.start;
     let (way, form) = choose_read_path(exchange, object, len);
-    // The first bytes are read before the head is sent, so that damage is a miss.
+    // Read the first bytes before sending the response headers, so that a damaged object can still be treated as a cache miss.
     let (first, is_cold) = match &form {
         BodyForm::Copied => {
             exchange.start_body(way, len, None);

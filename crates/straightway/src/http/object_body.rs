@@ -1,8 +1,9 @@
-//! The body of a stored object: frames or slices of the mapping if the socket can send these, otherwise copies.
+//! The response body for a cached object. It is sent without copying, from memory or from the mapped cache file, if the socket allows that.
 //!
-//! A long body is sent in windows. Each window is verified before it is handed on, while the body can still go on from another
-//! source. Meanwhile the next ones are verified in the background. The cache checks again right before each send. A window that fails
-//! its checksum, or whose space is needed, ends the body. So a reader gets the right bytes or too few, but never wrong ones.
+//! A long body is sent in chunks called windows. Each window is verified before it is passed to hyper, when the response can still switch
+//! to another source. The following windows are verified in the background, and the cache checks again right before each send. The body
+//! ends with an error if a checksum fails or the cache reclaims the space. A client may therefore get a truncated body, but never wrong
+//! bytes.
 use std::collections::VecDeque;
 use std::error::Error;
 use std::fmt;
@@ -196,7 +197,8 @@ impl ObjectBody {
             };
             match ready {
                 Some(bytes) => return Poll::Ready(Ok(bytes)),
-                // A copy does not tell whether it came from the disk.
+                // Assume that these bytes come from the disk. That includes every copied read, which does not report whether it used the
+                // disk.
                 None => self.exchange.mark_cold(),
             }
         }
@@ -244,7 +246,7 @@ impl ObjectBody {
 impl Drop for ObjectBody {
     fn drop(&mut self) {
         if !matches!(self.form, BodyForm::Mapped(_)) {
-            // Only copies or frames are queued, which need no pin.
+            // Unpin the object now. Any bytes still queued are in memory buffers, and do not point into the cache file.
             self.exchange.set_object(None);
         }
         self.exchange.enter(Phase::Flushing);

@@ -1,9 +1,9 @@
 //! The header values of a stored object, cached for the next request for it.
 //!
-//! Formatting a date, two digests and a length takes about as long as finding the object. For one version of an object, only
-//! `Age` and `Date` change, once a second. So each network thread caches the values of recent objects, and the whole header map of those
-//! in demand, in its own table, indexed by [`Version`]. A new entry replaces the one in its slot. There is no lock, no eviction order, and
-//! at most [`SLOTS`] entries.
+//! Formatting a date, two digests and a length takes about as long as finding the object, yet only `Age` and `Date` change between
+//! requests. Each network thread therefore caches the formatted values of recent objects, and the whole header map of frequently read ones.
+//! The cache is a direct-mapped table of [`SLOTS`] entries, indexed by [`Version`]. A new entry replaces the one in its slot, so there is
+//! no eviction order, and no lock is needed.
 use std::cell::RefCell;
 use std::hash::{Hash, Hasher};
 
@@ -23,8 +23,8 @@ use crate::objects::fields::{CDN_CACHE_CONTROL, StoredFields};
 
 /// Number of slots in each network thread's header cache. Must be a power of two.
 const SLOTS: usize = 1024;
-/// Maximum size of an object's stored headers for which the formatted values are cached. Those values point into the stored buffer, so
-/// caching them keeps the whole buffer in memory.
+/// An object's formatted headers are cached only if its stored headers (its attributes) take at most this many bytes. The cached values
+/// point into the attributes buffer, so they keep all of it in memory.
 const MAX_ATTRIBUTES_BYTES: usize = 2048;
 
 thread_local! {
@@ -41,12 +41,13 @@ pub(crate) fn with_cached<R>(
 ) -> R {
     let version = object.version();
     let attributes = description.map_or(object.attributes(), ObjectDescription::attributes);
-    // Copies of an object of a cluster differ in their times: those of the cluster's description count.
+    // Prefer the cluster-wide metadata, because each member's copy of an object has different timestamps.
     let new = |version| match description {
         Some(description) => ObjectHeaders::new(version, &description.meta(), description.fields()),
         None => ObjectHeaders::new(version, object.meta(), StoredFields::decode(attributes)),
     };
-    // Values are remembered by the copy's version, so not those that come from another copy's attributes.
+    // Bypass the header cache if the stored headers are too large, or came from another member's copy. The cache is keyed by the local
+    // copy's version, which does not identify another copy's headers.
     if attributes.len() > MAX_ATTRIBUTES_BYTES || attributes.len() != object.attributes().len() {
         return with(&mut new(None));
     }
@@ -75,8 +76,8 @@ pub(crate) struct ObjectHeaders {
     /// How many headers at the start of `kept` are also sent in a 304 response.
     repeated: usize,
     shared_second: bool,
-    /// Whether `Age` reports the time since the object was stored. If false, `Age` is always 0, so that clients get the full freshness
-    /// lifetime with each response. This is false if the upload's caching headers set a lifetime other than the object's TTL.
+    /// Whether the `Age` header reports the time since the object was stored. This is false if the upload's caching headers set a lifetime
+    /// other than the object's TTL. `Age` is then always 0, so that clients get that full lifetime with each response.
     ages: bool,
     stored_ms: u64,
     last_modified_ms: u64,
@@ -113,7 +114,8 @@ impl ObjectHeaders {
                 .map_or(OCTET_STREAM, |kind| to_header_value(kind.to_owned())),
             repr_digest: meta.digest.as_ref().map(|bytes| to_header_value(digest::format(bytes))),
             length: HeaderValue::from(meta.len),
-            // The object's own caching headers take precedence, because they carry more than the lifetime.
+            // Generate `max-age` from the TTL only if the upload's caching headers set no lifetime. Those headers take precedence, because
+            // they can carry other directives too.
             lifetime: lifetime_ms
                 .filter(|_| !says_lifetime)
                 .map(|lifetime_ms| to_header_value(format!("max-age={}", lifetime_ms / 1000))),
@@ -162,7 +164,7 @@ impl ObjectHeaders {
         self.advance_clock(now_ms);
         let date = date::value(now_ms);
         headers.insert(ETAG, self.etag.clone());
-        // Never later than the answer itself (RFC 9110 §8.8.2.1), as it would be after a clock was set back.
+        // `Last-Modified` must not be later than `Date` (RFC 9110 §8.8.2.1). Clamp it, in case the system clock was set back.
         let is_over = self.last_modified_ms / 1000 <= now_ms / 1000;
         headers.insert(LAST_MODIFIED, if is_over { &self.last_modified } else { &date }.clone());
         headers.insert(DATE, date);
@@ -189,10 +191,11 @@ impl ObjectHeaders {
         headers.insert(CONTENT_LENGTH, self.length.clone());
     }
 
-    /// Returns the prebuilt headers for a 200 response, or `None` on the object's first hit in the current second.
+    /// Returns the cached headers for a 200 response. They are valid for one clock second. Returns `None` for the object's first request in
+    /// each second, and the caller then builds the headers itself.
     ///
-    /// Cloning a header map is three times as fast as building it. The map is cached only from the second hit on, so a rarely read object
-    /// does not pay for both building and cloning.
+    /// Cloning a header map is three times as fast as building it. The map is cached only for a repeated request, so that a rarely read
+    /// object does not pay for both building and cloning.
     pub(crate) fn cached_hit_headers(&mut self, now_ms: u64) -> Option<&HeaderMap> {
         if now_ms / 1000 != self.second {
             return None;
@@ -232,7 +235,8 @@ const OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-st
 const BYTES: HeaderValue = HeaderValue::from_static("bytes");
 const ZERO: HeaderValue = HeaderValue::from_static("0");
 
-/// Converts `text` to a header value. Invalid text, which only a stored content type can be, becomes `application/octet-stream`.
+/// Converts `text` to a header value, or to `application/octet-stream` if it is invalid. That fallback fits because a stored content type
+/// is the only input that can be invalid.
 fn to_header_value(text: String) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(text)).unwrap_or(OCTET_STREAM)
 }

@@ -1,7 +1,8 @@
-//! Decides when an HTTP/1 connection is parked: it gives up hyper's state, with 16 KiB or more of buffers, until its next request.
+//! Decides when to park an idle HTTP/1 connection. Parking frees hyper's state, with 16 KiB or more of buffers, until the next request.
 //!
-//! A connection is parked right after an answer, unless its requests follow each other closely. The sweep finds such a connection once
-//! it pauses. So a few busy connections pay nothing, and a burst of new ones does not bind a buffer for each.
+//! A connection is normally parked right after a response, so that a burst of new connections does not tie up a buffer each. A busy
+//! connection, whose requests follow each other closely, keeps its buffers and avoids the cost of parking. The periodic timeout check has
+//! it parked once it pauses.
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Decides how to answer a GET or HEAD for an existing object. A pure function of the headers of both.
+//! Decides how to answer a GET or HEAD for an existing object, as a pure function of the request's and the object's headers.
 use http::Method;
 use http::header::{
     HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, RANGE,
@@ -23,7 +23,8 @@ pub(crate) fn evaluate(
         len,
         now_ms,
     ) {
-        // Clients would apply the content coding to the whole multipart body. Ranges may be ignored (RFC 9110 §14.2).
+        // Send the whole object if it has a `Content-Encoding`, because clients would try to decode the entire multipart body, including
+        // its framing. RFC 9110 §14.2 allows ignoring ranges.
         ReadPlan::Multi(..) if head.is_encoded() => ReadPlan::Whole,
         plan => plan,
     }

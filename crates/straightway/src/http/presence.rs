@@ -1,13 +1,13 @@
 //! Notices that an HTTP/1 client has left while its request waits for a silent origin, as in a long poll or a stream.
 //!
-//! The end of the client's bytes alone does not show that, because a client may close its half of the connection and still read.
+//! EOF on the socket does not prove that the client has left, because a client may half-close the connection and keep reading.
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// After this many milliseconds without sending anything, the node checks whether the client has disconnected.
 const SILENCE_MS: u64 = 1500;
 
-/// Tracks how long a client that waits for an origin has been sent nothing, to decide when to check for a disconnect. Used only on the
-/// connection's thread.
+/// Measures the time since any bytes were sent to a client whose request is waiting for an origin. After a long silence, the node checks
+/// whether the client has disconnected. Used only on the connection's thread.
 #[derive(Debug, Default)]
 pub(crate) struct SilenceWatch {
     /// Identifies the watched request by its start time.

@@ -197,10 +197,10 @@ impl Problem {
         *response.status_mut() = self.status;
         let headers: &mut HeaderMap = response.headers_mut();
         headers.insert(CONTENT_TYPE, PROBLEM_JSON);
-        // An error is about this moment; no cache in between may keep it.
+        // Errors may be temporary, so forbid downstream caches to store them.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         for (name, value) in self.extra {
-            // Browsers find a challenge only if it has a line of its own.
+            // Send each challenge as a separate `WWW-Authenticate` header, because browsers miss challenges that share a line.
             if name == WWW_AUTHENTICATE {
                 headers.append(name, value);
             } else {

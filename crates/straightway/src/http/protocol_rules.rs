@@ -1,4 +1,4 @@
-//! Changes that protocols make to the response for a stored object.
+//! Protocol-specific rules for serving a stored object: Bazel's check for missing outputs, and content types for `--web`.
 use std::pin::Pin;
 use std::sync::Arc;
 

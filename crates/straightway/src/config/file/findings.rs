@@ -18,7 +18,8 @@ pub(crate) struct ConfigFinding {
     /// Whether this is only a warning, which leaves the file usable.
     #[serde(skip)]
     pub(crate) is_warning: bool,
-    /// The setting whose value causes the problem, if a flag or environment variable can override that value.
+    /// The setting that causes the problem, if a flag or environment variable can override it. Overriding that setting discards this
+    /// finding.
     #[serde(skip)]
     pub(crate) setting: Option<String>,
 }

@@ -36,7 +36,7 @@ const KEYS: &[(&str, Reader)] = &[
         (route.path, route.pattern) = read;
     }),
     ("origin", read_origins),
-    // Read before all others, because it sets their defaults.
+    // `read` parses `mirror` before the other keys, because the mirror sets their defaults.
     ("mirror", |_, _, _| {}),
     ("next_origin", read_next_origin),
     ("follow_redirects", |route, value, found| {
@@ -107,7 +107,7 @@ const KEYS: &[(&str, Reader)] = &[
         route.query = QueryRule::Without(read_names(value, found));
     }),
     ("unkeyed_query", read_unkeyed_query),
-    // Read together, after all others.
+    // The next seven keys depend on each other, so `read` parses them after all other keys.
     ("credentials_file", |_, _, _| {}),
     ("s3_region", |_, _, _| {}),
     ("s3_addressing", |_, _, _| {}),
@@ -194,7 +194,8 @@ const CONNECTION_HEADERS: &[&str] = &[
 const CACHE_MANAGED_HEADERS: &[&str] =
     &["if-match", "if-modified-since", "if-none-match", "if-range", "if-unmodified-since", "range"];
 
-/// Parses one `[[route]]` table and records its problems. The result is valid only if no error was recorded.
+/// Parses one `[[route]]` table and records its problems in `found`. The result is valid only if no error was recorded. `node_keys` lists
+/// the top-level settings, which get a specific error if they appear in the table.
 pub(super) fn read(
     table: &DeTable<'_>,
     at: &Range<usize>,
@@ -239,7 +240,7 @@ pub(super) fn read(
     report_unused_keys(&route, table, found);
     if !route.cache {
         report_caching_keys(table, found);
-        // They would still change the fields of responses.
+        // Clear these two caching settings, because they would change response headers even with caching off.
         route.immutable = false;
         route.unkeyed_query = Vec::new();
     }
@@ -250,8 +251,8 @@ pub(super) fn read(
     route
 }
 
-/// Records an error if a route sets none of `origin`, `mirror`, `web` and `protocol`. Otherwise reports `web` and `protocol` in a route
-/// with an origin, and origin-specific keys in a route without an origin.
+/// Checks that a route's keys fit its kind. A proxy route sets `origin` or `mirror`, and a route for uploaded objects sets `web` or
+/// `protocol`. Records an error if the route is of neither kind, or has a key of the other kind.
 fn check_route_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
     let has_origin = table.contains_key("origin") || table.contains_key("mirror");
     if !has_origin && !table.contains_key("web") && !table.contains_key("protocol") {
@@ -476,7 +477,7 @@ fn read_names(value: &Value<'_>, found: &mut ConfigFindings<'_>) -> Vec<String> 
     read_strings(value, found).into_iter().map(|(name, _)| name).collect()
 }
 
-/// Parses a route's `path`, which is a path prefix or a wildcard pattern.
+/// Parses a route's `path` into a literal prefix and, if it contains `*`, a wildcard pattern.
 fn parse_path_pattern(text: &str) -> Result<(String, Option<PathPattern>), String> {
     let is_last_segment = text.contains('*') && !text.starts_with('/');
     check_path(&if is_last_segment { format!("/**/{text}") } else { text.to_owned() })?;

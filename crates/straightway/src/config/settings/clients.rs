@@ -1,4 +1,4 @@
-//! Clients behind proxies, and the limits for each client.
+//! Settings for identifying clients behind proxies, and for per-client rate limits.
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::str::FromStr;
@@ -100,7 +100,7 @@ impl FromStr for RequestRate {
     fn from_str(text: &str) -> Result<Self, String> {
         let plain = clean(text).to_ascii_lowercase();
         let (count, unit) = plain.split_once('/').unwrap_or((&plain, "s"));
-        // nginx writes 10r/s.
+        // Also accept the nginx notation `10r/s`.
         let count = count.trim().trim_end_matches('r').parse().ok();
         let period = match unit.trim() {
             "s" | "sec" | "second" => Some(Duration::from_secs(1)),

@@ -1,4 +1,4 @@
-//! Settings that are newer than [`NodeSettings`](super::NodeSettings), whose fields are fixed.
+//! Additional node settings. They are separate because the public [`NodeSettings`](super::NodeSettings) cannot gain fields.
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,18 +17,19 @@ use super::{
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct MoreSettings {
-    /// Data listeners that do not encrypt, whether there is a certificate or not; port 0 takes a free port.
+    /// Addresses of client-facing listeners that never use TLS, even if a certificate is configured. Port 0 selects a free port.
     pub listen_plain: Vec<SocketAddr>,
     /// A listener with only the health checks and the metrics.
     pub(crate) monitor: Option<SocketAddr>,
-    /// The address of a listener that serves model hub mirrors as S3 buckets.
+    /// The address of a listener that serves mirrored Hugging Face models through a read-only S3 API.
     pub(crate) s3: Option<SocketAddr>,
     /// Whether the data listeners speak HTTP/1.1 only, and no HTTP/2.
     pub http1_only: bool,
     /// Extra host names that refer to this node in absolute request targets (`GET http://host/path`). The node's addresses, `localhost` and
     /// the machine's name are always accepted.
     pub hosts: Vec<ServedHost>,
-    /// The hosts whose clients use another port than the listener's, as behind a Kubernetes Service.
+    /// The `(host name, port)` pairs from `--host NAME:PORT`. They are needed when clients reach the node on a port other than the one it
+    /// listens on, for example through a Kubernetes Service.
     pub(crate) host_ports: Vec<(ServedHost, u16)>,
     /// The address by which clients reach the node.
     pub(crate) public_url: Option<PublicUrl>,
@@ -46,9 +47,9 @@ pub struct MoreSettings {
     pub index_memory: Option<u64>,
     /// Memory limit for the cluster's catalogue (its replicated object index), in bytes. `None` derives the limit from the cache size.
     pub catalogue_memory: Option<u64>,
-    /// The peers' host names and shared secret, with which a cluster forms without join tickets.
+    /// The host names of the cluster's nodes and their shared secret. With these, the nodes form a cluster automatically, without `--join`.
     pub(crate) peers: PeerSettings,
-    /// Whether a cluster member still serves its kept (eviction-protected) files while it cannot reach a majority.
+    /// Whether a cluster member that cannot reach a majority still serves the files that are protected from eviction.
     pub(crate) serve_without_majority: bool,
     /// The routing rules. A route forwards matching requests to an origin, or changes how uploaded objects are served. The first matching
     /// route wins.
@@ -59,8 +60,8 @@ pub struct MoreSettings {
     pub web: bool,
     /// The build tool (Nx or Bazel) whose remote cache protocol the node follows for uploaded objects.
     pub protocol: Option<Protocol>,
-    /// The web origins that may read the data listener's responses (CORS) and use the admin listener, as with
-    /// [`NodeSettings::origins`](super::NodeSettings::origins). `*` gives every origin read access.
+    /// The origins of the web pages that may read cached content (CORS) and call the admin listener. They are added to
+    /// [`NodeSettings::origins`](super::NodeSettings::origins). `*` gives every page read access.
     pub allow_origins: Vec<String>,
     /// Whether `straightway serve` writes its log as JSON. A program that embeds a node sets up its own log.
     pub json_log: bool,
@@ -123,13 +124,14 @@ impl KeptHeaders {
         Err(format!("{name} {why}; leave it out"))
     }
 
-    /// Whether the name was added.
+    /// Whether the header `name` is in this list of headers to store.
     pub fn contains(&self, name: &HeaderName) -> bool {
         self.0.contains(name)
     }
 }
 
-/// Words that mark a header as a credential. There are too many such headers to list them.
+/// A header counts as a credential if its name contains one of these words. There are too many credential headers to list by their full
+/// names.
 const SECRET_WORDS: &[&str] = &[
     "apikey",
     "auth",

@@ -58,7 +58,8 @@ impl TokenSettings {
         name.replace(|char: char| !char.is_alphanumeric() && !".-_@".contains(char), "_")
     }
 
-    /// Whether the token is useless, because it is read-only and covers none of the `private` paths.
+    /// Whether the token grants nothing: it is read-only and covers none of the `private` paths, which are the only paths that need a token
+    /// for reading.
     pub fn is_needless(&self, private: &[PathPrefix]) -> bool {
         let meets = |allowed: &PathPrefix, other: &PathPrefix| {
             allowed.0.starts_with(&other.0) || other.0.starts_with(&allowed.0)

@@ -47,7 +47,7 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
         return Ok(true);
     }
     for tree in directories.iter().filter(|tree| !tree.is_empty()) {
-        // The list of its files is an output itself.
+        // The `Tree` message that lists a directory's files is itself an output, so it must exist too.
         files.push(*tree);
         let Some(list) = read(exchange, &tree.key(prefix)).await? else { continue };
         match result::files_of_tree(&list) {
@@ -58,7 +58,8 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
     let files: HashSet<OutputDigest> = files.into_iter().filter(|file| !file.is_empty()).collect();
     for (at, file) in files.into_iter().enumerate() {
         if at % LOOKUPS_PER_YIELD == LOOKUPS_PER_YIELD - 1 {
-            // While descriptions are in memory, no lookup waits.
+            // Yield explicitly. Lookups never wait while the metadata is in memory, so this loop could starve the thread's other
+            // connections.
             tokio::task::yield_now().await;
         }
         if !exchange.node().objects.touch(&file.key(prefix)).await? {

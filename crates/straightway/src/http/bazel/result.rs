@@ -25,7 +25,7 @@ pub(super) fn outputs(message: &[u8]) -> Option<ActionOutputs> {
     let mut outputs = ActionOutputs::default();
     for field in Fields(message) {
         match field? {
-            // output_files: digest, contents
+            // Field 2 is `output_files`. Each file has a `digest` (field 2), and may have inline `contents` (field 5).
             (2, Value::Bytes(file)) => {
                 let mut digest = None;
                 let mut is_inline = false;
@@ -38,9 +38,9 @@ pub(super) fn outputs(message: &[u8]) -> Option<ActionOutputs> {
                 }
                 outputs.files.extend(digest.filter(|_| !is_inline));
             }
-            // output_directories: tree_digest
+            // Field 3 is `output_directories`. Each directory has its `tree_digest` in field 3.
             (3, Value::Bytes(directory)) => outputs.directories.extend(digest_in(directory, 3)?),
-            // stdout_digest, stderr_digest
+            // Fields 6 and 8 are `stdout_digest` and `stderr_digest`.
             (6 | 8, Value::Bytes(message)) => outputs.files.push(read_digest(message)?),
             _ => {}
         }
@@ -52,10 +52,10 @@ pub(super) fn outputs(message: &[u8]) -> Option<ActionOutputs> {
 pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<OutputDigest>> {
     let mut files = Vec::new();
     for field in Fields(message) {
-        // root, children
+        // Fields 1 and 2 of a `Tree` are `root` and `children`, which both hold `Directory` messages.
         if let (1 | 2, Value::Bytes(directory)) = field? {
             for field in Fields(directory) {
-                // files: digest
+                // Field 1 of a `Directory` is `files`. Each file has its `digest` in field 2.
                 if let (1, Value::Bytes(file)) = field? {
                     files.extend(digest_in(file, 2)?);
                 }

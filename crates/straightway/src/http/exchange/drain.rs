@@ -1,7 +1,8 @@
 //! Decides when to close an HTTP/1 connection during shutdown.
 //!
-//! A close can cross the client's next request, which then fails. Only `Connection: close` in a response is safe. So a connection that was
-//! just used stays open for one more request, as with nginx's `keepalive_min_timeout`.
+//! Closing an idle connection races with the client's next request, which would then fail. The only safe way to close is to send
+//! `Connection: close` in a response. A recently used connection therefore stays open for one more request, as with nginx's
+//! `keepalive_min_timeout`.
 use std::time::Duration;
 
 use super::{Exchange, Phase};
@@ -10,7 +11,7 @@ impl Exchange {
     /// Whether the node is shutting down and this connection should accept no more requests.
     pub(crate) fn should_drain(&self) -> bool {
         let Some(grace) = self.node.reuse_grace() else { return false };
-        // A member repeats a request that fails.
+        // Another cluster member needs no grace period, because it retries a failed request.
         let grace = if self.client.is_member() { Duration::ZERO } else { grace };
         !self.is_new() && is_grace_over(self.phase(), self.time_in_phase(), grace)
     }

@@ -24,7 +24,8 @@ pub(super) fn event_of(record: &RequestRecord) -> RequestEvent {
     }
 }
 
-/// Returns the path and query of a request target. An HTTP/2 target is a full URL, which would not match a watcher's path prefix filter.
+/// Returns the path and query of a request target. An HTTP/2 target is a full URL, and must be reduced to its path so that the path prefix
+/// filters of feed subscribers can match it.
 fn path_and_query(target: &str) -> String {
     if target.starts_with('/') {
         return target.to_owned();

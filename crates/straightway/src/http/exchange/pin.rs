@@ -1,8 +1,9 @@
 //! Sends the cached object that a response has pinned, and unpins it when the cache needs the space.
 //!
-//! A body notices a revoked pin when it is polled, but it is not polled while its client has stopped reading. The periodic timeout check
-//! handles that case. It aborts the response for an uploaded object, which has no other source. For a proxied response, it asks the sender
-//! to [poll the body](Exchange::is_asked_to_unpin), which then continues from the origin.
+//! The cache can revoke a pin to reclaim the space. A body notices this when it is polled, but it is not polled while the client is not
+//! reading, so the periodic timeout check covers that case. The check aborts the response for an uploaded object, which has no other
+//! source. For a proxied response, it asks the sender to [poll the body](Exchange::is_asked_to_unpin), which then continues from the
+//! origin.
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::Ordering;
@@ -12,15 +13,16 @@ use straightway_cache::{CacheError, Object, ReadPath, SendOutcome};
 
 use super::{Exchange, Phase};
 
-/// A response stalled for this long is asked to release its pinned object if the cache is short of space. Equals the age at which the cache
-/// revokes pins.
+/// If the cache is short of space, a response that has been stalled for this long is asked to unpin its object. The cache uses the same
+/// time limit to revoke the pins of slow readers.
 const UNPIN_AFTER_STALL_MS: u64 = 10_000;
 
 impl Exchange {
     /// Sets the object that is being sent, so that the periodic timeout check notices when the cache wants its space back.
     pub(crate) fn set_object(&self, object: Option<Object>) {
         if let Some(former) = std::mem::replace(&mut *self.sending.lock(), object) {
-            // Slices of it may still be queued.
+            // Memory-mapped bytes of the previous object may still be queued for sending. Register the object, so that the cache can still
+            // find it to verify those bytes.
             former.lend();
         }
     }
@@ -65,7 +67,7 @@ impl Exchange {
     pub(crate) fn clear_unpin_request(&self) {
         self.unpin.store(false, Ordering::Relaxed);
         if self.phase() == Phase::Flushing {
-            // The body has ended, so it cannot leave its object.
+            // The body has already ended and will not be polled again, so release the object here.
             self.set_object(None);
         }
     }
@@ -81,7 +83,8 @@ impl Exchange {
         let is_due = stalled_ms != 0
             && self.route.how().is_some()
             && (self.sending.lock().as_ref().is_some_and(Object::is_revoked)
-                // The objects of slices are known only to the body.
+                // A large response is stored as several objects that only the body knows, so their pins cannot be checked here. Go by the
+                // stall time instead.
                 || now_ms.saturating_sub(stalled_ms) > UNPIN_AFTER_STALL_MS
                     && self.node.storage.is_short_of_space());
         if is_due {

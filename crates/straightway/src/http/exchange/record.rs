@@ -35,13 +35,15 @@ impl Exchange {
         if let Some(note) = &self.s3 {
             record.token = note.lock().token_name.take();
         }
-        // Known only now, because a trusted proxy may name the client.
+        // Set the client's address only now. When the record was created, the forwarding headers of a trusted proxy had not been evaluated
+        // yet.
         record.peer = self.client.address();
         *self.record.lock() = Some(record);
         self.has_record.store(true, Ordering::Relaxed);
     }
 
-    /// Completes the current request's access log record, if there is one, and publishes it.
+    /// Fills in and publishes the current request's access log record, if there is one. `complete` says whether the whole response was
+    /// sent.
     pub(super) fn finish_record(&self, complete: bool) {
         if !self.has_record.load(Ordering::Relaxed) {
             return;

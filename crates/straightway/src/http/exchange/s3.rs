@@ -35,8 +35,9 @@ impl Exchange {
         }
     }
 
-    /// Merges the outcome of one internal mirror request into the S3 request's outcome. The latest outcome wins, except that a hit replaces
-    /// only a failure, so an earlier miss stays visible.
+    /// Merges `step` into the outcome of the S3 request, which can make several internal requests to the mirror. A hit is recorded only if
+    /// there is no outcome yet or the previous one was a failure, so that it cannot hide a miss. Any other outcome replaces the previous
+    /// one.
     pub(crate) fn record_s3_step(&self, step: RouteOutcome) {
         let Some(note) = &self.s3 else { return };
         let outcome = &mut note.lock().outcome;
@@ -45,8 +46,8 @@ impl Exchange {
         }
     }
 
-    /// Adds the S3 request's outcome to its route's statistics, unless the mirror already counted the request when it served the file's
-    /// body.
+    /// Counts the S3 request in its route's statistics, using the combined outcome (such as hit or miss) of its internal mirror requests.
+    /// Does nothing if the request was already counted when the file's body was served.
     pub(crate) fn count_s3_steps(&self) {
         let outcome = self.s3.as_ref().and_then(|note| note.lock().outcome.take());
         if let (Some(RouteOutcome { route, how, reason }), None) = (outcome, self.route.outcome()) {

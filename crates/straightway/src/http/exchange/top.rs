@@ -1,4 +1,4 @@
-//! Counts the requests of a connection among the [hottest URLs](crate::top).
+//! Samples a connection's requests for the statistics on the [hottest URLs](crate::top).
 use std::sync::atomic::Ordering;
 
 use straightway_proxy::RouteId;
@@ -13,8 +13,8 @@ impl Exchange {
         self.counters().top.sample(len, is_miss)
     }
 
-    /// Adds a sampled request to the hottest-URL statistics. `url` returns the host and target, and is called only if the URL is not
-    /// tracked yet. `hash` must be their [`url_hash`](straightway_proxy::url_hash).
+    /// Adds a sampled request to the hottest-URL statistics. `hash` must be the [`url_hash`](straightway_proxy::url_hash) of the request's
+    /// host and target. `url` returns that `(host, target)` pair, and is called only if the URL is not tracked yet.
     #[inline(never)]
     pub(crate) fn count_url<'a>(
         &self,
@@ -23,7 +23,7 @@ impl Exchange {
         hash: u64,
         url: impl FnOnce() -> (&'a str, &'a str),
     ) {
-        // A reload may give a URL to another route.
+        // Mix the route into the hash, so that a URL gets a new entry if a configuration reload moves it to another route.
         let hash = if let Some(route) = route { !hash ^ u64::from(route.0) } else { hash };
         let url = || {
             let (host, target) = url();

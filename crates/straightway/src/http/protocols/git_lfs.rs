@@ -1,6 +1,6 @@
 //! The batch API of git-lfs: one request asks where objects are, then each is a plain `GET` or `PUT`.
 //!
-//! `POST PREFIX/objects/batch` answers for the keys `PREFIX/SHA256`.
+//! A request to `POST PREFIX/objects/batch` refers to the objects stored under the keys `PREFIX/SHA256`.
 use std::sync::Arc;
 
 use http::header::{HOST, HeaderName};
@@ -84,7 +84,7 @@ pub(super) async fn batch(
     }
     let mut objects = Vec::with_capacity(batch.objects.len());
     for wanted in &batch.objects {
-        // The objects do not lie below the path of the request, so their rights may differ.
+        // Authorize each object separately. Its path is not under the batch endpoint's path, so different permissions may apply.
         if parse_sha256(&wanted.oid).is_some() {
             permit(GuardedAction::Read(&format!("{}{}", place.path, wanted.oid)))?;
         }
@@ -141,9 +141,9 @@ impl Place {
             Operation::Download => failed(404, "the object is not stored here"),
             Operation::Upload if is_there => json!({ "oid": oid, "size": size }),
             Operation::Upload => {
-                // The node compares the body with its digest, and so with its name.
+                // Have the client send the object ID as `Repr-Digest`, so that the node verifies that the upload matches its ID.
                 let header = json!({ (REPR_DIGEST.as_str()): digest::format(&digest) });
-                // The client adds its own credentials.
+                // The upload action needs no `Authorization` header, because git-lfs adds its own credentials.
                 json!({
                     "oid": oid,
                     "size": size,

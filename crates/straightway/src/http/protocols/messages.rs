@@ -1,4 +1,4 @@
-//! Helpers for all protocols: the keys that a path names, short request bodies, and documents as answers.
+//! Helpers shared by the protocols: map a path to keys, read a short request body, and build a response from a document.
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};

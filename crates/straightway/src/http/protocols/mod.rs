@@ -1,8 +1,8 @@
 //! Protocols of clients beyond plain `GET`, `PUT` and `DELETE`: one file each.
 //!
-//! Requests that only one protocol sends are always answered. Behaviour that changes an answer of the plain cache is switched on for the
-//! whole node or for a prefix of keys ([`crate::state::ProtocolTable`]). A `GET` that finds its object meets none of this unless something is
-//! switched on.
+//! Requests that are unique to one protocol, such as `PROPFIND`, are always handled. Behaviour that changes the responses of the basic
+//! cache API must be enabled, for the whole node or for a key prefix ([`crate::state::ProtocolTable`]). Unless it is enabled, a `GET` that
+//! finds its object runs no protocol code.
 mod git_lfs;
 mod messages;
 mod nx;

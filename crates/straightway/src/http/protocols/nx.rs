@@ -1,4 +1,4 @@
-//! The remote cache of Nx (`--protocol nx`): an entry is stored once. The answer is 200, and 409 if there is one already.
+//! The remote cache protocol of Nx (`--protocol nx`). Entries are write-once: a `PUT` returns 200, or 409 if the entry already exists.
 use http::header::{IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode};

@@ -1,6 +1,6 @@
 //! Turborepo's status and event endpoints. Its artifacts are plain objects.
 //!
-//! The fields that a signed artifact needs (`x-artifact-tag`) are kept with each object (`http::kept`).
+//! Signed artifacts need the `x-artifact-tag` header, which `http::kept` stores with each uploaded object.
 use std::sync::Arc;
 
 use http::{Response, StatusCode};

@@ -39,7 +39,7 @@ pub(super) fn check(
             .map_err(|why| format!("{file} {why}"))
     });
     route.bucket = Some(bucket);
-    // `/models` would also take `/models-old`, which may be another bucket.
+    // End the prefix with a slash. Otherwise `/models` would also match `/models-old`, which may be another bucket.
     if !route.path.is_empty() && !route.path.ends_with('/') {
         route.path.push('/');
     }

@@ -6,7 +6,8 @@ use crate::config::file::findings::ConfigFindings;
 use crate::config::settings::{HostHeader, RouteSettings};
 use crate::config::units::size;
 
-/// Configuration keys that a mirror route cannot set, because the mirror's preset determines that behaviour.
+/// Configuration keys that a mirror route cannot set, because its preset (the built-in rules for a service such as npm) determines that
+/// behaviour.
 const DECIDED_BY_PRESET: &[&str] = &[
     "cache",
     "query",
