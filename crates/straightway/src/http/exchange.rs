@@ -297,8 +297,8 @@ impl Exchange {
         self.parking.may_park() && self.phase() == Phase::Idle
     }
 
-    /// Records that an idle connection has reallocated the buffers that it had freed. If `may_keep` is set and it was idle for less than
-    /// [`MAX_BUSY_GAP`], it now counts as busy and keeps its buffers between requests.
+    /// Records that a connection that had freed its buffers while idle is active again. If it was idle for less than [`MAX_BUSY_GAP`], it
+    /// now keeps them between requests. `may_keep` is false if too many connections already hold buffers.
     pub(crate) fn on_unparked(&self, may_keep: bool) {
         self.parking
             .set_busy(may_keep && self.had_request() && self.time_in_phase() < MAX_BUSY_GAP);
@@ -414,7 +414,7 @@ impl Exchange {
             Phase::Flushing => {}
             Phase::Tunnelling => return self.enter(Phase::Tunnelling),
             Phase::Waiting => {
-                // The ends of answers may still be on their way. Answers to pings are shorter, and do not keep a connection open.
+                // A large flush may carry the end of a response, so it restarts the idle timeout. Small ones, like ping replies, do not.
                 let sent = self.sent.load(Ordering::Relaxed);
                 self.count_sent_and_unpin();
                 if sent > MAX_CONTROL_FLUSH_BYTES {
@@ -461,7 +461,7 @@ impl Exchange {
         let manager = self.node.storage.zero_copy(object.as_ref());
         manager.record(way, sent.min(len));
         let cost_ns = self.cost_ns.load(Ordering::Relaxed);
-        // The cost of a part from the disk arose on another thread.
+        // Skip bodies that needed a disk read. Another thread sent those bytes, so `cost_ns` lacks their cost.
         if cost_ns > 0 && sent >= len && !self.is_cold() {
             manager.observe(way, len, whole_cost_ns(way, len, cost_ns));
         }

@@ -207,7 +207,7 @@ pub(super) fn read(
         if let Some(value) = table.get("origin") {
             read_origins(&mut route, value, found);
         }
-        // After a faulty origin, a missing one would be a second finding for the same fault.
+        // Skip the mirror if `origin` is invalid, so that the same mistake is not reported again as a missing origin.
         if !route.origins.is_empty() || !table.contains_key("origin") {
             let given = std::mem::take(&mut route.origins);
             assign(&mut route, name, found, |name| mirror_route(name, given.clone()));
@@ -537,7 +537,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a table of header changes, such as `{ name = "value", other = false }`, where `false` removes the header.
+/// Parses changes to request headers (if `of_request`) or response headers. `{ a = "value", b = false }` sets `a` and removes `b`.
 fn read_header_changes(
     value: &Value<'_>,
     of_request: bool,
