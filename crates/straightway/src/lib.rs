@@ -1,13 +1,12 @@
 //! Straightway: an HTTP cache for large objects.
 //!
-//! This library is what the `straightway` program is made of, and a facade over its crates: [`cache`], [`packet`] and
-//! [`buffer`].
-//! [`node::run`] starts a node from checked settings; [`node::Node`] is the same for programs that hold one.
+//! This library implements the `straightway` program and re-exports its crates, including [`cache`], [`packet`] and [`buffer`].
+//! [`node::run`] runs a node from validated settings. Use [`node::Node`] to embed a node in another program.
 //!
-//! Arrows point down: [`cli`] → [`node`], [`client`], [`mod@bench`], [`probe`] → [`mod@server`], [`admin`] → [`mod@http`] → [`state`] →
-//! `objects` → `storage`, [`feed`] → `validators`, [`counters`], [`config`].
+//! Modules depend only on the layers to their right: [`cli`] → [`node`], [`client`], [`mod@bench`], [`probe`] → [`mod@server`], [`admin`] →
+//! [`mod@http`] → [`state`] → `objects` → `storage`, [`feed`] → `validators`, [`counters`], [`config`].
 #![forbid(unsafe_code)]
-// An incremental build proves in one go that the deeply nested future of a request is `Send`.
+// Incremental builds need a higher limit to prove that the deeply nested request future is `Send`.
 #![recursion_limit = "256"]
 
 mod access_log;

@@ -9,8 +9,8 @@ use mimalloc::MiMalloc;
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
-    // Bodies of misses make the allocator take memory from the system and return it all the time. In huge pages, the system would clear
-    // 2 MiB for each 64 KiB that is needed: a third of a miss's processor time. An error leaves a slower program.
+    // Limit huge pages, because cache misses make the allocator acquire and release memory constantly. The kernel would zero 2 MiB for
+    // every 64 KiB needed, which takes a third of a miss's CPU time. An error is ignored, since it only costs speed.
     let _ = straightway_cache::limit_huge_pages();
     straightway::cli::main()
 }

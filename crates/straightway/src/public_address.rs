@@ -24,7 +24,8 @@ pub(crate) fn suggested_url(node: &NodeState, guess: &str) -> Option<PublicUrl> 
     PublicUrl::of_host(is_https, &correct_authority(guess, &names, &node.requests.host_ports))
 }
 
-/// Gives `guess` a host that the certificate's `names` cover, and the port that `--host` names for that host or else for the guessed one.
+/// Corrects a guessed `HOST:PORT`. Replaces the host if the certificate's `names` do not cover it. Replaces the port if `host_ports` (from
+/// `--host`) has an entry for the new host or, failing that, for the guessed host.
 fn correct_authority(guess: &str, names: &[String], host_ports: &[(ServedHost, u16)]) -> String {
     let guess = guess.to_ascii_lowercase();
     let (guessed_host, guessed_port) = split_port(&guess);

@@ -1,4 +1,4 @@
-//! Text for people: counts, and untrusted text, such as a key, in a form that is safe to show.
+//! Formats text for display: counts, timestamps, and escaped or redacted forms of untrusted text such as keys.
 use std::fmt::Write as _;
 
 use jiff::Timestamp;
@@ -46,7 +46,7 @@ pub(crate) fn escape_controls(text: &str) -> String {
 pub(crate) fn escape_json_controls(json: &str) -> String {
     json.chars().fold(String::with_capacity(json.len()), |mut safe, char| {
         if char > ' ' && is_control(char) {
-            // A string takes every write.
+            // Writing to a `String` cannot fail.
             let _ = write!(safe, "\\u{:04x}", u32::from(char));
         } else {
             safe.push(char);

@@ -182,7 +182,7 @@ impl NodeState {
             let store = self.storage.responses().clone();
             Arc::new(Proxy::new(Routes::default(), store, clients, self.artifacts.membership()))
         });
-        // First, because the ledger gives the mirrors their keys.
+        // Connect the artifacts before setting the routes, because the mirrors get their keys from the artifact ledger.
         self.artifacts.use_proxy(origins);
         origins.set_routes(routes, tls);
     }
@@ -327,7 +327,7 @@ struct Boundary {
 impl Boundary {
     fn new() -> Self {
         let mut bytes = [0; 8];
-        // Without a source of randomness the clock and the address space still make a fair guess hard.
+        // If the system has no random source, fall back to the process ID and a stack address, which are still hard to guess.
         let random = match getrandom::fill(&mut bytes) {
             Ok(()) => u64::from_le_bytes(bytes),
             Err(_) => u64::from(std::process::id()) ^ (&raw const bytes).addr() as u64,

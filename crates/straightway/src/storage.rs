@@ -81,7 +81,7 @@ impl Opener {
         let files = &self.files;
         let mut builder = Disk::builder(&disk.path)
             .block_size(files.block_size)
-            // In a cluster the catalogue says when an object ends, the same for all members.
+            // Disable the default TTL on a cluster member, because the cluster's catalogue sets each object's expiry for all members.
             .ttl(if self.is_member { Duration::ZERO } else { files.ttl })
             .io(files.io)
             .format(files.format)
@@ -92,7 +92,7 @@ impl Opener {
         if let Some(bytes) = files.index_memory {
             builder = builder.index_memory(bytes);
         }
-        // Decimal units and fractions seldom give whole blocks.
+        // Round the size down to whole blocks, because a value such as `1.5GB` is seldom a multiple of the block size.
         let own_size = disk.size.map(|bytes| bytes - bytes % u64::from(files.block_size.max(1)));
         if let Some(bytes) = own_size.or(sizes.size) {
             builder = builder.size(bytes);
@@ -127,7 +127,8 @@ impl Storage {
         let builders = files.disks.iter().map(|disk| opener.builder(disk, files)).collect();
         let mut policy = DiskPolicy::default();
         policy.is_stopgap = ResponseStore::is_withdrawal;
-        // The cluster has the keeps too, and a member notices if its only disk is exchanged.
+        // `has_other_record` lets a single-disk member start without its records of kept files. That is safe because the cluster also
+        // stores them, and the member detects a replaced disk.
         policy.spared = spared;
         policy.has_other_record = is_member && files.disks.len() == 1;
         let (disks, is_same_first) =
@@ -187,7 +188,7 @@ impl Storage {
         let disk = self.disk_of(SOFT_PURGES_KEY);
         let copy = match disk.contains(SOFT_PURGES_KEY).await {
             Ok(false) => return,
-            // A copy that cannot be read makes all responses stale.
+            // If the saved list is unreadable, import an empty buffer, which marks all responses as stale to be safe.
             _ => disk.lookup(SOFT_PURGES_KEY).await.ok().flatten().unwrap_or_default(),
         };
         if let Err(error) = self.responses.import_soft_purges(&copy).await {
@@ -417,8 +418,8 @@ impl Storage {
         self.disks.is_in_frame(slice)
     }
 
-    /// Writes `slices` to `socket` without blocking on the socket or the disk, so the write may be partial. Memory-mapped bytes are
-    /// verified before they are sent. `object` is the object that the slices are expected to belong to.
+    /// Writes `slices` to `socket` using the send method `way`. Never blocks on the socket or the disk, so the write may be partial.
+    /// Memory-mapped bytes are verified before they are sent. `object` is the object that the slices are expected to belong to.
     pub(crate) fn send(
         &self,
         object: Option<&Object>,
@@ -489,7 +490,7 @@ impl Storage {
         self.disks.each().map(|disk| (disk.info(), disk.segments()))
     }
 
-    /// The state of each disk, also of those that are not in use.
+    /// Returns the state of every disk, including disks that are not in use.
     pub(crate) fn disk_reports(&self) -> Vec<DiskReport> {
         self.disks.reports(STALL_TIMEOUT)
     }

@@ -1,6 +1,6 @@
 //! The URLs with the most requests, bytes and misses in the last minute.
 //!
-//! Each network thread has a [sampler] that chooses requests, and a [sketch] that counts the chosen ones. Readers add up the threads.
+//! Each network thread has a [sampler] that picks requests, and a [sketch] that counts them. A report sums the counts of all threads.
 mod sampler;
 mod sketch;
 

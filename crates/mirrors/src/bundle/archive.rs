@@ -1,6 +1,7 @@
 //! The tar framing of a bundle.
 //!
-//! `tar::Archive` blocks on its input and reads a long name of any length into memory. So only its headers are used here.
+//! This module uses only the `tar` crate's header types, because `tar::Archive` blocks on its input and reads long names into memory
+//! without a limit.
 use std::fmt;
 
 use tar::{EntryType, Header, PaxExtensions};
@@ -25,9 +26,9 @@ pub(super) const MAX_ENTRY_BYTES: u64 = 1 << 44;
 /// A file of an OCI image layout.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntryName {
-    /// `oci-layout`.
+    /// The `oci-layout` file, which marks the archive as an OCI image layout.
     Marker,
-    /// `index.json`.
+    /// The `index.json` file, which lists the layout's manifests.
     Index,
     /// The blob with this hex digest.
     Blob(String),
@@ -145,7 +146,7 @@ impl EntryReader {
             EntryType::GNULongName => {
                 self.path = bytes.split(|byte| *byte == 0).next().map(Vec::from);
             }
-            // Records that cannot be read hold binary attributes of the file, which do not matter.
+            // Skip pax records that cannot be parsed. They hold binary file attributes, which are not needed.
             EntryType::XHeader => {
                 for record in PaxExtensions::new(bytes).flatten() {
                     match record.key_bytes() {
@@ -212,7 +213,7 @@ fn header_block(kind: EntryType, path: &str, len: u64) -> [u8; BLOCK_BYTES] {
     header.set_uid(0);
     header.set_gid(0);
     header.set_mtime(0);
-    // From 8 GiB on, this is GNU's binary form.
+    // `set_size` uses GNU tar's binary encoding for sizes of 8 GiB or more.
     header.set_size(len);
     header.set_cksum();
     *header.as_bytes()

@@ -1,6 +1,6 @@
 //! [`BundleBlob`]: a file of a bundle.
 //!
-//! A blob is known by the digits of its digest. Their number tells the two algorithms of OCI apart.
+//! A blob is identified by its hex digest alone. The digest's length distinguishes the two OCI algorithms, SHA-256 and SHA-512.
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256, Sha512};
 
@@ -10,7 +10,7 @@ use crate::record::is_lower_hex;
 const SHA256_DIGITS: usize = 64;
 const SHA512_DIGITS: usize = 128;
 
-/// A file below `blobs/`.
+/// A content-addressed file in a bundle's `blobs/` directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BundleBlob {
     /// The blob's SHA-256 in hex, or its SHA-512 if an image refers to it by that algorithm.

@@ -68,7 +68,7 @@ pub(super) async fn answer(
             }
             return Err(problem);
         }
-        // The admission has checked the right to read.
+        // Forward the request as read-only. `admission::check_request` has already checked the client's read permission.
         may_write = false;
     }
     if let Err(problem) = check_supported(&parts) {
@@ -82,10 +82,11 @@ pub(super) async fn answer(
         Box::pin(require_stored(exchange, origins, &route, &parts)).await?;
     }
     let request = build_request(exchange, route, parts);
-    // Before anything is looked up.
+    // Read the applied Raft log index before the cache lookup, so that the response is at least as recent as the index reported to the
+    // member.
     let applied = if exchange.client.is_member() { origins.applied() } else { None };
     let mut response = if is_forwarded {
-        // Boxed, so that `GET` does not carry this state.
+        // Box the forwarding future, so that its size does not add to the future of every `GET`.
         Box::pin(forward(exchange, origins, &request, version, body, may_write)).await?
     } else {
         get(exchange, origins, &request, version).await?
@@ -121,8 +122,8 @@ async fn require_stored(
     }
 }
 
-/// Checks that the client may have this request forwarded to the origin. If the path or any alias of it is private, the client needs the
-/// same read or write permission as for local access.
+/// Checks that the client may have this request forwarded to the origin. If the path is private, or another path to the same resource (an
+/// alias) is, the client needs the same read or write permission as for local access.
 fn authorize_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
     let path = parts.uri.path();
     let headers = &parts.headers;
@@ -150,7 +151,7 @@ fn check_supported(parts: &Parts) -> Result<(), Problem> {
     let mut codings = parts.headers.get_all(TRANSFER_ENCODING).iter();
     let is_chunked =
         |coding: &HeaderValue| coding.as_bytes().trim_ascii().eq_ignore_ascii_case(b"chunked");
-    // Servers disagree about where any other body ends (RFC 9112 §6.1).
+    // Accept no transfer coding other than a single `chunked`, because servers disagree about where such a body ends (RFC 9112 §6.1).
     let detail = if !codings.next().is_none_or(is_chunked) || codings.next().is_some() {
         "Transfer-Encoding is not supported, except for chunked alone"
     } else if parts.method == Method::CONNECT {
@@ -168,7 +169,7 @@ fn upstream_extensions(
     request: &ProxyRequest,
     version: Version,
 ) -> Extensions {
-    // Older clients do not know them (RFC 9110 §15.2).
+    // Forward 1xx responses only to HTTP/1.1 clients. HTTP/1.0 clients do not understand them (RFC 9110 §15.2).
     let mut extensions =
         if version == Version::HTTP_11 { exchange.interim_responses() } else { Extensions::new() };
     if request.signs_in()
@@ -199,7 +200,8 @@ async fn get(
     Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable_error)
 }
 
-/// Sends a request to the origin without asking the cache.
+/// Sends a request to the origin, bypassing the cache. If `may_write` is false, the request is marked as coming from a client with read
+/// permission only.
 async fn forward(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,
@@ -209,7 +211,7 @@ async fn forward(
     may_write: bool,
 ) -> Result<Response<Body>, Problem> {
     if !body.is_end_stream() {
-        // The origin may answer before it has taken all of it.
+        // Drain the connection before closing it, because the origin may respond before the whole request body has been read.
         exchange.linger();
     }
     let (present, has_left) = oneshot::channel();
@@ -220,7 +222,7 @@ async fn forward(
         extensions.insert(ReadOnlyClient);
     }
     let response = origins.forward(request, body, extensions).await;
-    // The rest of the body may still be on its way.
+    // Signal that the client is still connected. Dropping the sender instead would abort a request body that is still being uploaded.
     let _ = present.send(());
     respond(exchange, request, response).await?.ok_or_else(unreadable_error)
 }

@@ -1,4 +1,4 @@
-//! Applies the node's public address to a request: takes its prefix off, and notes the address for the links of the answer.
+//! Handles the node's public URL behind a reverse proxy: strips its path prefix from requests, and records the URL for links in responses.
 use std::sync::Arc;
 
 use http::header::VARY;
@@ -28,7 +28,7 @@ fn without_prefix(node: &NodeState, parts: &Parts) -> Option<Uri> {
     let shorter = Uri::from_parts(pieces).ok()?;
     let routes = node.proxy()?.routes.load();
     let host = host_of(&parts.uri, &parts.headers);
-    // A route for all paths fits either way, so it does not show what the proxy does.
+    // Ignore a catch-all route. It matches with or without the prefix, so it cannot show whether the reverse proxy has stripped the prefix.
     let names_route = |uri: &Uri| matches!(routes.choose(host, uri.path()), Ok(Some(route)) if route.settings.path.len() > 1);
     let is_welcome = rest == "/"
         && parts.method == Method::GET
@@ -38,11 +38,12 @@ fn without_prefix(node: &NodeState, parts: &Parts) -> Option<Uri> {
 }
 
 /// Stores the node's public URL in the request's extensions, for building links. Does nothing if the request already uses that URL.
+/// `had_prefix` says whether the request arrived with the URL's path prefix.
 pub(super) fn attach_url(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) {
     let node = exchange.node();
     let setting = node.requests.public_url.as_ref();
     let proxies = &node.requests.trust_proxy;
-    // A member stores the answer, and changes its links for each client.
+    // Skip requests from cluster members. The member caches the response and rewrites the links for each of its own clients.
     if !may_have_public_url(node, &parts.headers) || parts.headers.contains_key(FROM_MEMBER) {
         return;
     }

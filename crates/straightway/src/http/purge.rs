@@ -1,4 +1,4 @@
-//! PURGE: answered once the object is permanently removed, or by a soft purge marked stale.
+//! Handles PURGE requests. The response is sent once the object is permanently removed or, for a soft purge, marked stale.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub(super) fn json_response(document: &serde_json::Value) -> Response<Body> {
     response
 }
 
-/// Returns the kept artifacts that [`purge`] would remove, without changing anything.
+/// Performs a dry run of [`purge`]. Returns the names of the kept (eviction-protected) artifacts that it would remove.
 pub(crate) async fn preview(node: &NodeState, what: Purge) -> Result<KeptNames, Problem> {
     let meant = normalize_purge(&what);
     let kept = node.artifacts.preview_purge(what).await?;
@@ -92,8 +92,8 @@ pub(crate) async fn purge(
         let (count, kept) = purge_exact_or_normalized(node, what, &requester).await?;
         return Ok(result_document(&count, &kept));
     }
-    // The members do not count the responses that they remove, and could not tell copies apart. So the count comes first, and the purge
-    // is a task, which neither a long count nor a client that leaves can hold back.
+    // Count the cached responses before purging, because members do not count their removals and could not tell copies apart. The purge
+    // runs in its own task, so that neither a slow count nor a client disconnect can block it.
     let (counting, counted) = oneshot::channel::<()>();
     let for_task = node.clone();
     let covered = what.clone();

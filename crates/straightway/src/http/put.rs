@@ -35,8 +35,8 @@ pub(crate) async fn answer(
     if upload.ended {
         return result;
     }
-    // The rest of the body would be taken for the next request, so the connection has to end. It is read for a while before that,
-    // because a client may otherwise lose the answer (RFC 9112 §9.6).
+    // Close the connection, because the unread body would be parsed as the next request. Drain it for a while first, or the client may lose
+    // the response (RFC 9112 §9.6).
     exchange.linger();
     let mut response = result.unwrap_or_else(Problem::into_response);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -94,7 +94,7 @@ async fn receive_body(
                 storing.written()
             ))
         })?;
-        // Trailers say nothing that is stored.
+        // Skip trailers, which are not stored.
         let Ok(chunk) = frame.into_data() else { continue };
         bump(&exchange.counters().received_bytes, chunk.len() as u64);
         storing.write(&chunk).await?;

@@ -73,7 +73,7 @@ impl RequestBody {
         stream: RecvStream,
         headers: &HeaderMap,
     ) -> (Self, Option<oneshot::Receiver<()>>) {
-        // h2 has checked the length, and compares it with the frames.
+        // The h2 crate has already validated `Content-Length`, and checks it against the DATA frames.
         let remaining = headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
         let waits = headers
             .get(EXPECT)
@@ -149,7 +149,7 @@ impl Http2Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         if let Some(wanted) = self.wanted.take() {
-            // Fails if the response has begun, and the client then needs no interim one.
+            // Ask for `100 Continue` to be sent. This fails harmlessly if the final response has already begun.
             let _ = wanted.send(());
         }
         if let Some(bytes) = self.ahead.take() {

@@ -1,4 +1,4 @@
-//! The service of the data listeners: calls the handler of each method, and counts and logs the answer.
+//! Dispatches each client request to the handler for its method, then counts and logs the response.
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::mem::{replace, take};
@@ -36,7 +36,7 @@ pub(crate) fn handle(
     mut body: RequestBody,
 ) -> impl Future<Output = Result<Response<Body>, Infallible>> {
     async move {
-        // Disabled unless this level is enabled with `STRAIGHTWAY_LOG=straightway=debug`.
+        // The span is disabled unless debug logging is on (`STRAIGHTWAY_LOG=straightway=debug`).
         let span = tracing::debug_span!(
             "request",
             method = %parts.method,
@@ -112,7 +112,7 @@ async fn respond(
                         Box::pin(peek_body(exchange, body)).await?;
                     }
                     let preset = route.preset();
-                    // Boxed, so that connections to the node's own objects do not carry the state of a request to an origin.
+                    // Box the proxy's future, so that its size does not add to the memory of connections that never use an origin.
                     let answer =
                         || proxied::answer(exchange, origins, route, take_head(parts), take(body));
                     return boxed::in_place(answer)
@@ -125,7 +125,8 @@ async fn respond(
         }
     };
     if (parts.method != Method::PUT || refused.is_some()) && !body.is_end_stream() {
-        // No handler reads the body. If it is long, the connection ends after the answer.
+        // The request body may stay unread, and a long one then closes the connection. Drain it first, so that the client gets the
+        // response.
         exchange.linger();
     }
     if parts.uri.path() == "/"
@@ -174,7 +175,7 @@ fn finish(
     record: Option<Box<RequestRecord>>,
     response: &mut Response<Body>,
 ) {
-    // The client must take its next request to another node.
+    // Close the connection while the node is draining, so that the client sends its next request to another node.
     if exchange.node().is_draining() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -183,7 +184,7 @@ fn finish(
     if let Some(record) = record {
         exchange.store_record(record, response.status());
     }
-    // Bodies of several pieces report their end themselves.
+    // Streamed bodies enter `Phase::Flushing` themselves when they end.
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {
         exchange.enter(Phase::Flushing);
     }
@@ -212,7 +213,7 @@ fn handle_other_methods<'a>(
             Method::OPTIONS if parts.headers.contains_key(command::COMMAND_HEADER) => {
                 Ok(command::options_response(command::TO_CACHE))
             }
-            // Not defined by an RFC, but other caches use the same name.
+            // No RFC defines PURGE, but other caches use the same method name.
             ref method if method.as_str() == "PURGE" => purge::answer(exchange, parts).await,
             _ => protocols::answer(exchange, parts, body).await,
         }

@@ -1,7 +1,7 @@
 //! WebSocket connections to an origin (RFC 6455): after the handshake the node passes bytes on without reading them.
 //!
-//! hyper answers the handshake and then gives its socket up. The connection's task copies between the two sockets from there on, so
-//! that the connection still counts, and still ends with the node.
+//! hyper completes the handshake and hands over the socket. The connection's own task then copies between client and origin, so the tunnel
+//! counts as an open connection and ends when the node stops.
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) fn is_websocket_upgrade(parts: &Parts) -> bool {
             .flat_map(|line| members(line.as_bytes()))
             .any(|member| member.eq_ignore_ascii_case(wanted.as_bytes()))
     };
-    // hyper looks for the field anyway, so that other requests pay nothing here.
+    // Check `OnUpgrade` first. hyper sets it only for an `Upgrade` header, so ordinary requests skip the header scans below.
     parts.extensions.get::<OnUpgrade>().is_some()
         && parts.method == Method::GET
         && parts.version == Version::HTTP_11
@@ -53,7 +53,8 @@ pub(super) fn open(exchange: &Arc<Exchange>, response: &mut Response<Body>) {
     }
 }
 
-/// Copies between the client and the origin until both have finished, a time limit has passed or the node drains.
+/// Copies bytes between the client and the origin until both have finished, a timeout expires or the node drains. Returns the reason if the
+/// node cut the connection off.
 pub(crate) async fn run(
     exchange: &Exchange,
     client: impl Read + Write + Unpin,

@@ -44,7 +44,7 @@ pub(super) fn answer(
         let mut mirror = ListedMirror::from_route(route, &node.tokens, url)?;
         if may_read(exchange, parts, &mirror) == Some(true) {
             mirror.origin = format_origins(route, !node.tokens.has_any());
-            // A client in `allow_clients` needs no token.
+            // Omit the login instructions if the client can read without a token, as clients in `allow_clients` can.
             if may_read(exchange, &anonymous, &mirror) == Some(true) {
                 mirror.login = None;
             }

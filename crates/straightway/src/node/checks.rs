@@ -1,4 +1,4 @@
-//! Rules that several settings have to obey together, and the checks of a start for `straightway check`.
+//! Validates combinations of settings, and runs the startup checks for `straightway check`.
 use std::error::Error;
 
 use super::error::NodeError;
@@ -18,7 +18,7 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         file.add_finding("mirror", message, false);
     }
     if let Err(error) = peers.list() {
-        // A missing setting may come from a flag or a variable.
+        // A missing setting is only a warning, because a flag or an environment variable may supply it.
         let is_incomplete = peers.names.is_empty() || peers.secret.is_none();
         let key = if peers.names.is_empty() { "cluster_secret_file" } else { "cluster_peers" };
         file.add_finding(key, format!("cluster_peers {error}"), is_incomplete);
@@ -45,10 +45,10 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         NodeError::Unprotected { address } if listeners.data.contains(&address) => "listen",
         NodeError::Unprotected { .. } => "listen_plain",
         _ if file.more.read_token_file.is_some() => "read_token_file",
-        // A needless `[[token]]` has its warning already.
+        // An unnecessary `[[token]]` entry has already been reported as a warning.
         _ => return,
     };
-    // Only a warning, because the missing setting may come from a flag or a variable.
+    // Report this as a warning, because a flag or an environment variable may supply the missing setting.
     file.add_finding(setting, error.to_string(), true);
 }
 

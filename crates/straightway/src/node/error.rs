@@ -1,4 +1,4 @@
-//! Errors of a node's start and end.
+//! Errors in starting, running and stopping a node.
 use std::io;
 use std::net::SocketAddr;
 

@@ -1,5 +1,6 @@
-//! A member with peers and an empty cache is not ready until it has copied its share of the kept files. An orchestrator that replaces one
-//! machine after another waits only for readiness, and would otherwise discard the last replica.
+//! Delays a new member's readiness until it has copied its share of the cluster's kept (eviction-protected) files. This applies to a member
+//! with a peer list and an empty cache. An orchestrator replaces the next machine as soon as this one is ready, and could otherwise discard
+//! a file's last replica.
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use crate::storage::Storage;
 /// even after a restart.
 const MARKER: &str = "copying";
 
-/// A new member's pending initial copy of the kept files that it must replicate. Holds the path of the [`MARKER`] file.
+/// Indicates that a new member must still copy its share of the cluster's kept (eviction-protected) files. Holds the path of the [`MARKER`]
+/// file, which preserves this state across restarts.
 #[derive(Debug)]
 pub(super) struct FirstShare(PathBuf);
 
@@ -38,7 +40,7 @@ impl FirstShare {
         node.lacks_share.store(true, Ordering::Relaxed);
         async move {
             node.artifacts.keeps.fetch_share().await;
-            // A marker that stays only costs the next start a pass.
+            // Ignore errors. A leftover marker only makes the next start check the replicas again.
             drop(fs::remove_file(self.0));
             node.lacks_share.store(false, Ordering::Relaxed);
         }

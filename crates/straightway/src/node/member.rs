@@ -1,4 +1,4 @@
-//! Starts the node's part of a cluster.
+//! Starts the node as a cluster member.
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -150,7 +150,7 @@ pub(super) async fn join(
         Start::First => check_new_cluster(storage, &settings.storage.path, &config.data_dir).await,
         Start::Join(_) => Ok(()),
     };
-    // With peers, it is not known yet whether a cluster will be founded.
+    // With a peer list, defer the error in `may_found`. It matters only if this node turns out to be the one that founds the cluster.
     let peers = match settings.peers.list().map_err(NodeError::Cluster)? {
         Some(list) => {
             Some((list, may_found.and(Ok(founder_priority(storage, &config.data_dir).await))))
@@ -170,7 +170,8 @@ pub(super) async fn join(
     Ok((runtime, member))
 }
 
-/// Starts this node as a cluster member, handles the objects cached before it joined, and spawns the member's background tasks.
+/// Starts this node as a cluster member, imports or removes the objects cached before it joined, and spawns its background tasks. `peers`
+/// pairs the configured peer list with this node's priority for founding the cluster, or the reason why it must not found one.
 async fn start_member(
     config: ClusterConfig,
     peers: Option<(PeerList, Result<u64, ClusterError>)>,
@@ -203,7 +204,7 @@ async fn start_member(
     observer.is_new.store(false, Ordering::Release);
     boxed::spawn(report_lost_disks(cluster.clone(), held.clone()));
     boxed::spawn(sweep(cluster.clone(), held, observer));
-    // Only now, because a founder imports its objects only while it is alone.
+    // Admit peers only after the import, because the founder imports its objects only while it is the sole member.
     if let Some(discovery) = discovery {
         discovery.admit_peers().await;
     }
@@ -239,7 +240,7 @@ pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: 
 /// If the catalogue's current size (`found`) minus 4 MiB is larger, returns that value rounded up to a power of two. Rounding gives members
 /// the same limit even if they start at different times.
 fn default_catalogue_limit(capacity: u64, found: u64) -> u64 {
-    // Puts in flight exceed the limit a little, which must not raise it at the next start.
+    // Concurrent PUTs can overshoot the limit slightly. This allowance keeps the overshoot from raising the limit at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;
     let share = (capacity / 16).clamp(16 << 20, 1 << 30);
     let needed = found.saturating_sub(EXCESS_BYTES);

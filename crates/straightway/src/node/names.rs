@@ -27,7 +27,7 @@ pub(super) fn public_url(node: &NodeState, listener: Option<&SocketAddr>) -> Opt
 /// machine's host name.
 fn authority(listener: SocketAddr, hosts: &[ServedHost]) -> String {
     if !listener.ip().is_unspecified() {
-        // The zone of an IPv6 address means nothing on another machine.
+        // Rebuild the address to drop any IPv6 zone ID, which is meaningless on another machine.
         return SocketAddr::new(listener.ip(), listener.port()).to_string();
     }
     let host = hosts.first().map_or_else(host_name, |host| host.as_str().to_owned());

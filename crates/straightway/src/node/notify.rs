@@ -16,7 +16,7 @@ pub(super) fn ready() {
 
 /// Notifies the service manager that a configuration reload has begun. Call [`ready`] when it is done.
 pub(super) fn reloading() {
-    // systemd 253 and later takes the message only with the time in it.
+    // systemd 253 and later accepts the reload notification only with a monotonic timestamp.
     match NotifyState::monotonic_usec_now() {
         Ok(now) => send(&[NotifyState::Reloading, now]),
         Err(error) => {
@@ -63,7 +63,8 @@ impl Watchdog {
     pub(super) fn new() -> Self {
         Self(sd_notify::watchdog_enabled().map(|limit| {
             let period = (limit / 3).max(Duration::from_millis(1));
-            // Not at once: the clocks of the network threads need time to move.
+            // Delay the first tick by one period. Each tick checks that the network threads' clocks have advanced, so an immediate tick
+            // would report a stall.
             let mut ticks = interval_at(Instant::now() + period, period);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             ticks

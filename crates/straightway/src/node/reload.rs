@@ -1,6 +1,7 @@
 //! Reading the settings again while the node runs.
 //!
-//! Everything is read and checked before anything changes, so that a fault keeps the old settings as a whole. No connection is closed.
+//! All settings are read and validated before any is applied, so an error leaves the old configuration intact. A reload closes no
+//! connections.
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::{Arc, Weak};
@@ -127,7 +128,7 @@ impl Reloader {
                     let Some(answer) = request else { return };
                     let outcome = self.reload(&node).await;
                     log_outcome(&outcome);
-                    // The client may have gone.
+                    // Ignore a failed send, because the requester may have stopped waiting.
                     let _ = answer.send(outcome);
                 }
                 () = tokio::time::sleep(CERT_CHECK_INTERVAL) => self.reload_cert_if_changed().await,
@@ -193,7 +194,8 @@ impl Reloader {
         let (pending, applied): (Vec<String>, Vec<String>) =
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
         let Checked { live, files: _, text, contents, warnings, renewed, tls } = checked;
-        // No `..` here: a new live setting must not compile until it is applied. The certificate was read into `renewed`.
+        // Destructure without `..`, so that a new reloadable setting causes a compile error until it is applied here. `certificate` is
+        // applied through `renewed`.
         let LiveSettings {
             access,
             pages,
@@ -208,7 +210,7 @@ impl Reloader {
         let format = node.access.set_format(access_log);
         format.map_err(|error| ReloadError::Refused(error.into()))?;
 
-        // Nothing fails from here on.
+        // No step below can fail, so a reload is never partly applied.
         node.set_protocols(&routing);
         node.client_lists.replace(&routing);
         node.tokens.replace(&access);
@@ -254,7 +256,8 @@ impl Reloader {
 
     /// Whether a change to the setting `name` takes effect only after a restart.
     fn needs_restart(&self, name: &str, node: &NodeState, checked: &Checked) -> bool {
-        // The cluster's purges reach responses of origins only if there were routes at the start.
+        // A cluster member needs a restart to gain its first origin, because cluster purges reach cached responses only if the member
+        // started with routes.
         let lacks_purges = || node.cluster().is_some() && node.proxy().is_none();
         match name {
             // A listener cannot change between TLS and plain HTTP.
@@ -263,7 +266,7 @@ impl Reloader {
             }
             "cache" => !self.only_adds_disks(node, &checked.files),
             "origin" | "mirror" => lacks_purges(),
-            // Routes without origins only say how the node's own objects are answered.
+            // Routes without origins can always be reloaded, because they only control how uploaded objects are served.
             "route" | "host_header" => lacks_purges() && checked.live.routing.has_origins(),
             name => !options::is_reloadable(name),
         }

@@ -50,7 +50,7 @@ async fn run_until_stopped(
 ) -> Result<(), NodeError> {
     let refused = |source| NodeError::System { what: "a signal handler", source };
     lock_executable_in_memory();
-    // Installed before the node reports that it is ready, because signals may follow at once.
+    // Install the signal handlers before the node reports readiness, because a signal may follow immediately.
     let mut signals = SignalHandlers::install().map_err(refused)?;
     let node = {
         let starting = notify::extend_timeout_during(Node::start_from(settings, launch));
@@ -59,7 +59,8 @@ async fn run_until_stopped(
             tokio::select! {
                 node = &mut starting => break node?,
                 asked = signals.next() => match asked {
-                    // No client was served yet. The next start continues the work, as after a crash.
+                    // Aborting startup is safe, because no client has been served yet. The next start resumes the work, as it would after a
+                    // crash.
                     SignalAction::Stop(signal) => {
                         tracing::info!(signal, "the node was stopped while it was starting");
                         return Ok(());
@@ -88,7 +89,7 @@ async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<Strin
     let mut expelled = std::pin::pin!(expelled);
     let mut watchdog = notify::Watchdog::new();
     let mut pulse = node.data.thread_clocks();
-    // Beside the rest, because it may wait for files.
+    // Poll the reload alongside the other events, so that slow file reads do not delay signals or the watchdog.
     let mut reload = std::pin::pin!(Fuse::terminated());
     loop {
         tokio::select! {
@@ -102,7 +103,7 @@ async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<Strin
                     reload.set(node.state().reloads.request_reload().fuse());
                 }
             },
-            // The outcome is in the log.
+            // Discard the reload's outcome, which has already been logged.
             _ = &mut reload => notify::ready(),
             reason = &mut expelled => return Some(reason),
             () = watchdog.tick() => {

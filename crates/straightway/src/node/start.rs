@@ -124,7 +124,7 @@ impl Node {
         let encrypted_members = settings.cluster.is_some() && is_encrypted;
         let tls = tls_config(&live.routing.routes, encrypted_members)
             .map_err(|error| NodeError::Origins(Box::new(error)))?;
-        // Ports first: opening a cache may take seconds, and may format a file.
+        // Bind the ports first, so that a port conflict fails early. Opening the cache may take seconds and may format a file.
         let ListeningSockets { data, plain, admin, s3 } = sockets.open(listeners).await?;
         let early = EarlyListeners::begin(admin, listeners).await?;
         let failed = |error: FeedError| NodeError::Feed(Box::new(error));
@@ -244,7 +244,7 @@ impl Node {
         }
         drop(self.runtime);
         let state = self.state.clone();
-        // Closes the connections of subscribers, which takes at most a second.
+        // Stopping the event feed disconnects its subscribers, which blocks for up to a second.
         drop(tokio::task::spawn_blocking(move || state.feed.stop()).await);
         self.admin.stop().await;
         self.state.deliveries.finish(time_left()).await;

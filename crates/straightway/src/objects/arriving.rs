@@ -1,4 +1,4 @@
-//! Objects that are served while they arrive from any source.
+//! Types for streaming an object to a client while it is still being fetched.
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;

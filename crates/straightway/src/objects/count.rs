@@ -1,4 +1,4 @@
-//! Counts the responses of origins in this node's cache that a purge covers, without changing them.
+//! Counts the origin responses in this node's cache that a purge would affect.
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};

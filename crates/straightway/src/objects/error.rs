@@ -54,7 +54,7 @@ impl From<TooLong> for ObjectError {
 impl From<ClusterError> for ObjectError {
     fn from(error: ClusterError) -> Self {
         match error {
-            // The request itself is wrong. Errors of other members are temporary.
+            // A `Config` error means that the request itself is invalid. Other cluster errors are treated as temporary.
             ClusterError::Config { .. } => Self::Invalid(error.to_string()),
             other => Self::Cluster(other),
         }

@@ -1,4 +1,4 @@
-//! Publishes the changes of this node's cache. Responses of origins have the same names as in lists.
+//! Publishes changes to this node's cache as events. Events name cached origin responses the same way as listings do.
 use std::sync::Arc;
 
 use straightway_cache::{ObjectMeta, Observer, Purge, Removal};
@@ -19,7 +19,7 @@ impl CacheEvents {
 
 impl Observer for CacheEvents {
     fn stored(&self, key: &str, meta: &ObjectMeta) {
-        // Lists of variants are empty and expire at once.
+        // Hide the internal entry that lists a URL's `Vary` variants. It is recognized by its empty body and immediate expiry.
         let is_hidden = || meta.len == 0 && meta.expires_ms.is_some_and(|at| at <= meta.stored_ms);
         if let Some(name) = name_of_key(key)
             && !(is_url(key) && is_hidden())

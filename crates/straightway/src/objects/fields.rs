@@ -1,8 +1,8 @@
-//! The response fields of a stored object, as bytes that the store keeps beside it.
+//! Encodes the response headers that the cache stores with an object.
 //!
-//! One byte of version, then records: a kind, the length of the payload in two bytes (little endian), the payload. A reader passes over
-//! kinds that it does not know, so that later versions may add some. A record that must not be skipped needs a new version, for which older
-//! readers return no fields. Values are sent as slices of the stored bytes: nothing is copied.
+//! The format is a version byte followed by records. Each record has a kind byte, a little-endian `u16` payload length and the payload.
+//! Readers skip unknown kinds, so later releases can add more. A kind that must not be skipped needs a new version, for which older readers
+//! return no headers. Decoded values share the stored bytes without copying.
 use bytes::{BufMut, Bytes, BytesMut};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderName, HeaderValue};
@@ -16,7 +16,8 @@ const VERSION: u8 = 1;
 const KIND_NAMED_HEADER: u8 = 0;
 /// The lowest record kind that holds internal metadata instead of a header.
 const FIRST_METADATA_KIND: u8 = 0x80;
-/// The kind of record that says that another version of the object may have been stored in the same second. It has no payload.
+/// The record kind that flags `Last-Modified` as ambiguous, because another version of the object may have been stored in the same second.
+/// The record has no payload.
 const KIND_SHARED_SECOND: u8 = FIRST_METADATA_KIND;
 
 /// The name of the `CDN-Cache-Control` header (RFC 9213), which the `http` crate does not define.

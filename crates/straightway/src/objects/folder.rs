@@ -1,4 +1,4 @@
-//! The keys below a prefix as a file server shows them: the objects of a folder, and the folders in it.
+//! Lists the keys under a prefix as a folder of objects and subfolders, like a file server.
 use std::time::Duration;
 
 use straightway_cache::ObjectMeta;
@@ -48,7 +48,7 @@ impl Objects {
     ) -> Result<FolderPage, ObjectError> {
         let deadline = Instant::now() + MAX_PAGE_TIME;
         let mut children: Vec<FolderEntry> = Vec::new();
-        // The folder whose keys are passed over.
+        // The most recently handled subfolder. Its remaining keys are skipped.
         let mut passed: Option<String> = None;
         let mut place = after.map(str::to_owned);
         let mut from = place.as_deref().map(|place| resume_key(prefix, place));
@@ -57,7 +57,8 @@ impl Objects {
             for key in &keys {
                 let rest = key.strip_prefix(prefix).unwrap_or_default();
                 let folder = rest.split_once('/').map(|(folder, _)| folder);
-                // A key that ends where the folder's does is a mark that some clients leave for it.
+                // Skip a key equal to `prefix`, which some clients store as a folder placeholder. Also skip keys in a subfolder that was
+                // already handled.
                 if rest.is_empty() || folder.is_some() && folder == passed.as_deref() {
                     continue;
                 }
@@ -77,7 +78,7 @@ impl Objects {
                     let name = folder.unwrap_or(rest).to_owned();
                     children.push(FolderEntry { name, object: folder.is_none().then_some(object) });
                 }
-                // Behind the first key, so that the next page begins further on.
+                // Check the deadline only after handling a key, so that every page advances the cursor.
                 if Instant::now() >= deadline {
                     return Ok(FolderPage { children, next: place });
                 }

@@ -51,7 +51,7 @@ impl Objects {
     ) -> Result<ObjectLocation, ObjectError> {
         match self {
             Self::Local(local) => local.find(key).await,
-            // Boxed, so that the connections of a node outside a cluster do not carry the state of a question to its members.
+            // Box the cluster lookup, so that its large future does not add to the memory of a standalone node's connections.
             Self::Cluster(member) => Box::pin(member.find(key, headers)).await,
         }
     }
@@ -165,7 +165,8 @@ impl Objects {
     /// Whether the node may hold uploaded objects, as opposed to only cached origin responses.
     pub(crate) async fn may_have_uploads(&self) -> bool {
         let mut after = None;
-        // Each turn skips the keys of one scheme.
+        // Look for a key that is not a URL. Each iteration skips all keys of one URL scheme, because `scheme:/0` sorts just after
+        // `scheme://...`.
         loop {
             let Ok(keys) = self.sorted_keys("", after.as_deref(), 1).await else { return true };
             let Some(key) = keys.first() else { return false };

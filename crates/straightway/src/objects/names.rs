@@ -10,7 +10,7 @@ pub(crate) const OBJECT_KEY_PREFIX: &str = "\u{1}";
 /// The key prefix of keep records, which protect files from eviction, in the cluster's replicated object catalogue.
 pub(crate) const KEEP_PREFIX: &str = "\u{1}keep:";
 
-/// A key that sorts after the names of all objects of the cluster, and before the keys of clients.
+/// A listing cursor that skips internal keys. It sorts after every key with the cluster's U+0001 prefix, and before every client key.
 pub(crate) const AFTER_OBJECTS: &str = "\u{1}\u{10ffff}";
 
 /// Returns the local cache key for a cluster object.

@@ -18,7 +18,7 @@ pub(super) async fn keys(
     after: Option<&str>,
     at_most: usize,
 ) -> Result<Vec<String>, ObjectError> {
-    // The objects of a cluster have the lowest keys.
+    // Skip the internal keys of cluster objects, which sort before all other keys.
     let after = after.max(Some(AFTER_OBJECTS));
     match storage.sorted_keys(prefix, after, at_most).await {
         Some(keys) => Ok(keys),

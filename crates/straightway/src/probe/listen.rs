@@ -42,7 +42,7 @@ fn answer(socket: Arc<UdpSocket>, stop: &AtomicBool) -> Result<(), ProbeError> {
     while !stop.load(Ordering::Relaxed) {
         receiver.receive(STOP_CHECK_INTERVAL)?;
         let probes = || receiver.datagrams().filter(|probe| probe.bytes.len() >= MIN_PROBE);
-        // One buffer for the answers to all of them.
+        // Use one buffer for all replies in this batch.
         let mut answers = Arena::new(pool.acquire(probes().count() * MIN_PROBE)?);
         askers.clear();
         for probe in probes() {
@@ -55,12 +55,12 @@ fn answer(socket: Arc<UdpSocket>, stop: &AtomicBool) -> Result<(), ProbeError> {
         for (to, answer) in askers.iter().zip(answers.finish().iter()) {
             if let Err(answer) = sender.push(*to, answer) {
                 sender.try_flush()?;
-                // A socket that is full even so loses the answer, as the network would.
+                // If the queue is still full after the flush, drop the reply, as a congested network would.
                 drop(sender.push(*to, answer));
             }
         }
         sender.try_flush()?;
-        // Each would keep the buffer of all answers that it was made with.
+        // Discard the replies that the socket refused, because each keeps its whole batch's buffer alive.
         drop(sender.take_refused());
     }
     Ok(())

@@ -141,7 +141,7 @@ impl Prober {
         };
         let receiver = BatchReceiver::new(socket, options)?;
         let mut session = [0; 6];
-        // Without randomness answers of another run could be taken for ours; nothing worse.
+        // Ignore a failure. Without a random session ID, the worst case is that replies to another run are counted.
         let _random = getrandom::fill(&mut session);
         let session = MacAddr(session);
         Ok(Self { target, sender, receiver, pool, session, next_id: 0, started: Instant::now() })
@@ -266,7 +266,7 @@ impl Prober {
                 last_sent = Instant::now();
                 self.queue(size)?;
                 self.sender.try_flush()?;
-                // One that is refused counts as lost: it does not arrive.
+                // Discard probes that the socket refused. They never get a reply, so they count as lost.
                 drop(self.sender.take_refused());
             }
             let wait = if all_sent { options.timeout } else { pacer.wait(self.started.elapsed()) };
@@ -284,7 +284,7 @@ impl Prober {
     /// Keeps [`MAX_IN_FLIGHT`] probes in flight for `time`, and returns the answers per second.
     fn measure_throughput(&mut self, size: usize, time: Duration) -> Result<f64, ProbeError> {
         let started = Instant::now();
-        // Ignores duplicate answers, and answers to probes that were not sent.
+        // Count replies with a `Tally`, because it ignores duplicates and replies to probes that were never sent.
         let mut tally = Tally::starting_at(self.next_id);
         let mut given_up = 0;
         let mut last_answer = Instant::now();

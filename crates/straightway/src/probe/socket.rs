@@ -13,7 +13,7 @@ pub enum ProbeError {
     /// The address is in use, or not this machine's.
     #[error("cannot use {address} for probes; is it this machine's address, and is the port free?")]
     Bind {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
         /// The operating system's error.
         source: std::io::Error,

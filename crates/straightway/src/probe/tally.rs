@@ -1,4 +1,4 @@
-//! The results of a series of probes. No clock and no socket: the caller passes the times.
+//! Tallies the results of a series of probes. The caller supplies all timestamps, so this module needs no clock or socket.
 
 /// A series of probes with consecutive numbers, and the answers to them.
 ///
@@ -82,7 +82,7 @@ impl Tally {
 pub struct RoundTrips(Vec<u64>);
 
 impl RoundTrips {
-    /// Sorts these times, in nanoseconds.
+    /// Creates the collection from round-trip times in nanoseconds, given in any order.
     pub fn new(mut times_ns: Vec<u64>) -> Self {
         times_ns.sort_unstable();
         Self(times_ns)

@@ -1,7 +1,8 @@
 //! Rate limiting with the generic cell rate algorithm (GCRA). A client's only state is the time at which its allowance is fully restored.
 use std::time::Duration;
 
-/// A rate limit of `count` requests or bytes per `period_ns`. Bursts may exceed the rate by the amount allowed in `ahead_ns`.
+/// A rate limit of `count` requests or bytes per `period_ns`. `ahead_ns` is the burst tolerance: a client may run that many nanoseconds
+/// ahead of the steady rate.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RateLimit {
     count: u64,

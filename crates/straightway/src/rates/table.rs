@@ -65,7 +65,7 @@ impl AllowanceTable {
 /// Maps a client to a non-zero table key: its IPv4 address, or the /64 prefix of its IPv6 address.
 fn client_key(client: IpAddr) -> u64 {
     match client.to_canonical() {
-        // No IPv6 network has this prefix.
+        // No real IPv6 network starts with `0:ffff`, so IPv4 keys cannot collide with IPv6 keys.
         IpAddr::V4(v4) => 0xffff << 32 | u64::from(v4.to_bits()),
         IpAddr::V6(v6) => ((v6.to_bits() >> 64) as u64).max(1),
     }

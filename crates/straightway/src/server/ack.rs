@@ -1,7 +1,8 @@
 //! Sends a TCP ACK immediately when only part of a request has arrived.
 //!
-//! The kernel delays an acknowledgement by 40 ms, hoping to send it with the answer. A client with Nagle's algorithm holds a short body
-//! back until its head is acknowledged. Both would wait for each other. Requests that arrive whole cause no system call here.
+//! The kernel delays an ACK by 40 ms in order to combine it with the response. Meanwhile, a client using Nagle's algorithm withholds a
+//! short body until its request head is acknowledged, so each side waits for the other. A request that arrives whole needs no extra system
+//! call.
 use tokio::net::TcpStream;
 
 use crate::http::exchange::Phase;

@@ -1,7 +1,7 @@
 //! Buffers unsent response bytes for a stalled client, so that the cache can reuse their space.
 //!
-//! The slices in hyper's queue pin their object, and hyper does not poll a body while its queue is full. When the cache needs the
-//! space, the socket takes the queued bytes as copies, and sends these before any others.
+//! The slices in hyper's write queue pin their cached object. The body cannot release the object, because hyper does not poll it while the
+//! queue is full. When the cache needs the space, the socket therefore copies the queued bytes, and sends the copies before any later data.
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -32,14 +32,15 @@ pub(super) fn builder() -> Builder {
     let mut builder = Builder::new();
     builder
         .keep_alive(true)
-        // Otherwise hyper polls the socket for an early end while a request is being answered, with a new buffer of 8 KiB
-        // for each request, because the old one still holds the request's target.
+        // Allow half-close, so that hyper does not poll for EOF while it handles a request. That read would allocate a new 8 KiB buffer per
+        // request, because the request's URI still references the old buffer.
         .half_close(true)
         .max_buf_size(MAX_BUFFER_BYTES)
         .max_header_size(MAX_HEAD_BYTES)
-        // Time limits are the sweep's: hyper's own would set a timer for each request.
+        // Disable hyper's timeout, which sets a timer per request. The network thread's periodic sweep enforces timeouts instead.
         .header_read_timeout(None)
-        // Not `pipeline_flush`: it would copy bodies behind their heads (see `socket`).
+        // Keep `pipeline_flush` off, because it makes hyper copy each body into the header buffer, which prevents zero-copy sending (see
+        // `socket.rs`).
         .pipeline_flush(false);
     builder
 }
@@ -51,7 +52,7 @@ pub(super) async fn serve<T: Transport>(
     transport: T,
     exchange: &Arc<Exchange>,
 ) {
-    // The task's waker stays the same for its whole life.
+    // Register the waker only once, because it stays the same for the task's lifetime.
     poll_fn(|cx| {
         exchange.register(cx.waker());
         Poll::Ready(())
@@ -101,7 +102,7 @@ async fn serve_until_idle<T: Transport>(
         let mut progress = Pin::new(&mut connection).poll(cx);
         if progress.is_pending() && !draining && exchange.should_drain() {
             draining = true;
-            // Only now, because a request that has arrived by now gets an answer.
+            // Start the shutdown only after the poll above, so that a request that has already arrived still gets a response.
             Pin::new(&mut connection).graceful_shutdown();
             progress = Pin::new(&mut connection).poll(cx);
         }
@@ -112,7 +113,8 @@ async fn serve_until_idle<T: Transport>(
                 let is_http2 = error.is_parse_version_h2() && pool.speaks_http2();
                 Poll::Ready(if is_http2 { End::Http2 } else { End::Closed })
             }
-            // After parking, hyper takes the connection for a new one, and would wait for the rest of a head.
+            // While draining, close a reused connection whose next request head is incomplete. hyper's state is rebuilt after an idle
+            // period, so hyper would treat the connection as new and wait for the rest.
             Poll::Pending
                 if draining && exchange.had_request() && exchange.phase() == Phase::Head =>
             {
@@ -130,7 +132,7 @@ async fn serve_until_idle<T: Transport>(
         io.unread(&read_buf);
         io
     };
-    // Both are boxed, so that other connections do not carry their state.
+    // Box the HTTP/2 and tunnel futures, so that their size does not add to the memory of ordinary HTTP/1 connections.
     match (end, exchange.take_tunnel()) {
         (End::Parked, _) => return Some(socket),
         (End::Http2, _) => Box::pin(http2::serve(pool, socket, exchange.clone())).await,

@@ -1,7 +1,7 @@
 //! Uses `TCP_CORK` so that a large cached body is sent in full TCP segments.
 //!
-//! Otherwise a short segment leaves at the end of each `sendfile`, and whenever an acknowledgement arrives during one. While a response
-//! waits for its next slice, the kernel holds the last short segment back for at most 200 ms.
+//! Without corking, the kernel sends a partial segment at the end of each `sendfile` call, and whenever an ACK arrives during a call. If a
+//! corked response pauses, its last partial segment is delayed by at most 200 ms.
 use tokio::net::TcpStream;
 
 /// Minimum body size for using `TCP_CORK`. For smaller bodies, setting and clearing the option costs more than it saves.

@@ -26,7 +26,7 @@ pub(crate) enum SignalAction {
 impl SignalHandlers {
     /// Installs the handlers for SIGTERM, SIGINT and SIGHUP.
     pub(crate) fn install() -> io::Result<Self> {
-        // Must be checked first, because installing the handler changes the answer.
+        // Check whether SIGHUP is ignored before installing its handler, which overwrites that disposition.
         let follows_terminal = has_terminal() && !ignores_hangup();
         Ok(Self {
             follows_terminal,
@@ -62,6 +62,6 @@ fn has_terminal() -> bool {
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // Signal 1 is the lowest bit.
+    // SIGHUP is signal 1, which is the lowest bit of the mask.
     ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|m| m & 1 == 1)
 }

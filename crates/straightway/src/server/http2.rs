@@ -4,7 +4,7 @@
 //! therefore apply per stream, and a timeout resets only that stream. Frames are built in user space, so bodies are copied out of the
 //! cache.
 //!
-//! This drives h2, the library below hyper, directly, because hyper's HTTP/2 server cannot send `100 Continue`.
+//! This module uses the h2 crate directly, because hyper's HTTP/2 server cannot send `100 Continue`.
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -89,7 +89,7 @@ impl Stream {
                     exchange.register(cx.waker());
                     is_registered = true;
                 }
-                // h2 resets a stream whose handles are dropped.
+                // To abort the stream, just end the task. h2 resets a stream when its handles are dropped.
                 if exchange.cut_reason().is_some() {
                     Poll::Ready(Ok(()))
                 } else {
@@ -142,7 +142,7 @@ pub(super) async fn serve<T: Transport>(
             none => none.insert(ready!(Pin::new(&mut handshake).poll(cx))?),
         };
         if is_ending {
-            // Only the first call has an effect.
+            // Calling `graceful_shutdown` on every poll is safe, because only the first call has an effect.
             serving.graceful_shutdown();
         }
         while let Some((request, reply)) = ready!(serving.poll_accept(cx)?) {
@@ -154,7 +154,7 @@ pub(super) async fn serve<T: Transport>(
         Poll::Ready(Ok::<(), h2::Error>(()))
     };
     let mut closing = None;
-    // The task's waker stays the same for its whole life.
+    // Register the waker only once, because it stays the same for the task's lifetime.
     let mut registered = false;
     let cut = poll_fn(|cx| {
         if !registered {
@@ -165,7 +165,7 @@ pub(super) async fn serve<T: Transport>(
         if matches!(cut, Some(CutReason::Stalled | CutReason::Revoked)) {
             return Poll::Ready(cut);
         }
-        // A client that has just connected gets an answer to its first request.
+        // While draining, delay GOAWAY on a new connection, so that the client's first request is still served.
         let is_ending = cut.is_some() || exchange.node().is_draining() && !exchange.is_new();
         if is_ending && closing.is_none() {
             closing = Some(GoawayTimer::begin());
@@ -187,12 +187,12 @@ pub(super) async fn serve<T: Transport>(
         let Some(unused) = unused.filter(|_| !is_used()) else { return Poll::Pending };
         let has_delivered = !exchange.had_request()
             || !unsent.has_any() && flushed.is_ready() && io.lock().socket.is_nearly_drained();
-        // The sweep no longer watches a connection that it has cut.
+        // Enforce the send timeout here, because the periodic timeout check skips a connection that it has already marked for closing.
         let is_stuck = cut.is_some() && unused >= exchange.node().limits().send_timeout;
         if has_delivered || is_stuck { Poll::Ready(cut) } else { Poll::Pending }
     })
     .await;
-    // Its streams count the unanswered requests.
+    // Mark the connection as waiting, so that closing it does not count as an unanswered request. Each stream counts its own request.
     exchange.enter(Phase::Waiting);
     cut
 }
@@ -230,7 +230,7 @@ async fn answer(
     if let Some(len) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
         head.headers.entry(CONTENT_LENGTH).or_insert(len.into());
     }
-    // They are about connections, which HTTP/2 has frames for (RFC 9113 §8.2.2).
+    // Remove connection-specific headers, which HTTP/2 forbids (RFC 9113 §8.2.2).
     let [keep_alive, proxy] = ["keep-alive", "proxy-connection"].map(HeaderName::from_static);
     for name in [CONNECTION, UPGRADE, TE, TRANSFER_ENCODING, keep_alive, proxy] {
         head.headers.remove(name);
@@ -240,7 +240,7 @@ async fn answer(
     if let Some(body) = body {
         send_body(exchange, body, &mut stream, unsent).await?;
     }
-    // The last bytes are on their way. h2 keeps at most `SEND_BUFFER_BYTES` of them and one piece.
+    // Treat the response as flushed. h2 still buffers at most `SEND_BUFFER_BYTES` plus one body chunk.
     exchange.enter(Phase::Flushing);
     exchange.on_flushed();
     Ok(())
@@ -277,7 +277,7 @@ async fn send_body(
         let len = bytes.len();
         if len > 0 {
             exchange.on_write_blocked();
-            // One byte only, so that a stream that waits does not bind the window of the connection.
+            // Reserve only one byte, so that a waiting stream does not tie up the connection's flow-control window.
             stream.reserve_capacity(1);
             while stream.capacity() == 0 {
                 let capacity = poll_fn(|cx| {

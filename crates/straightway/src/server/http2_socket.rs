@@ -1,7 +1,7 @@
 //! The socket of an HTTP/2 connection, which gathers frames into large writes.
 //!
-//! h2 writes and flushes each DATA frame alone, and most clients allow only 16 KiB in one. So its flushes are ignored here. The
-//! connection's task sends what was gathered whenever h2 has nothing more to write.
+//! h2 flushes after each DATA frame, and most clients limit frames to 16 KiB. To avoid many small writes, this socket ignores h2's flushes.
+//! The connection's task flushes the buffer whenever h2 has nothing more to write.
 use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -31,7 +31,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
         TcpSocket::new_v4()?
     } else {
         match TcpSocket::new_v6() {
-            // All addresses of a system without IPv6 are IPv4.
+            // If the system lacks IPv6, fall back from the IPv6 wildcard address to `0.0.0.0`.
             Err(_) if address.ip().is_unspecified() => {
                 return bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())));
             }

@@ -1,7 +1,7 @@
 //! Sockets: the data listeners, the network threads behind them, and how they stop.
 //!
-//! One thread accepts and hands connections out in turn; each network thread runs its own event loop. *Knows:* TCP, TLS,
-//! hyper. *Does not know:* what a request means; that is [`crate::http`].
+//! One thread accepts connections and distributes them round-robin to the network threads, each of which runs its own event loop. This
+//! module handles TCP, TLS and hyper, and leaves the meaning of requests to [`crate::http`].
 mod ack;
 mod backlog;
 mod connection;
@@ -70,7 +70,8 @@ impl DataServer {
         self.workers.iter().map(NetworkThread::clock_ms).collect()
     }
 
-    /// Stops accepting, waits up to the drain timeout for running requests, then closes the remaining connections.
+    /// Stops accepting, waits up to the drain timeout for running requests, then closes the remaining connections. Meanwhile, an idle
+    /// connection stays open for `reuse_grace` in case its client sends another request.
     pub(crate) async fn stop(mut self, reuse_grace: Duration) {
         self.node.start_draining(reuse_grace);
         let _ = self.stop.send(StopCommand::Drain);

@@ -34,7 +34,8 @@ impl BandwidthPacer {
         Some(Self { at_once, waiting: None })
     }
 
-    /// Waits until the client's limit allows a send, and returns the part of the slices that may be sent.
+    /// Waits until the client's bandwidth limit allows a write, and returns the leading bytes of `slices` that may be sent. `part` provides
+    /// the storage for the returned slices.
     pub(super) fn poll_allowed_slices<'a>(
         &mut self,
         cx: &mut Context<'_>,
@@ -59,7 +60,7 @@ impl BandwidthPacer {
     }
 
     fn wait(&mut self, time: Duration, exchange: &Exchange) {
-        // The delay is not caused by the client.
+        // Restart the send timeout, because this delay comes from the bandwidth limit and not from a slow client.
         exchange.reset_send_timeout();
         self.waiting = Some(Box::pin(tokio::time::sleep_until(Instant::now() + time)));
     }

@@ -25,7 +25,7 @@ pub(super) async fn admit(stream: TcpStream, exchange: &Exchange) -> Option<TcpS
     if !is_expected(&stream, exchange) {
         return Some(stream);
     }
-    // Boxed: other connections do not carry its state.
+    // Box the future, so that its size does not add to the memory of connections without a PROXY header.
     Box::pin(read_from(stream, exchange)).await
 }
 
@@ -48,7 +48,7 @@ async fn read_from(mut stream: TcpStream, exchange: &Exchange) -> Option<TcpStre
             }
             return Some(stream);
         }
-        // Load balancers look in this way whether a port is open.
+        // Log no warning, because load balancers check a port by connecting and closing without sending data.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "it did not come in time".to_owned(),
@@ -94,7 +94,7 @@ async fn read_line(stream: &TcpStream, line: &mut Vec<u8>) -> io::Result<()> {
         let end = seen[..available].iter().position(|byte| *byte == b'\n');
         let taken = end.map_or(available, |at| at + 1);
         line.extend_from_slice(&seen[..taken]);
-        // The header has been peeked at completely, so this reads all of it.
+        // Consume exactly the bytes that were just peeked and appended to `line`.
         let mut taken = &mut seen[..taken];
         while !taken.is_empty() {
             stream.readable().await?;

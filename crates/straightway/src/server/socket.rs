@@ -1,6 +1,6 @@
 //! The socket that hyper writes to, and that sends mapped bytes by `sendfile`.
 //!
-//! *Why a write half of our own, when `hyper_util` has one?*
+//! *Why this module implements writing itself instead of using `hyper_util`:*
 //!
 //! 1. hyper's bodies are buffers: there is no body that means "these bytes of that file" (hyper#140 was closed, #3026 is
 //!    open), so something below hyper has to turn a buffer back into a place in a file.
@@ -11,10 +11,9 @@
 //!    on: it forces that copy. `flattened_bytes` counts what arrives copied, and a test expects 0.
 //! 4. Only here is it known when bytes move and when the last one is gone: time limits and costs are taken from here.
 //!
-//! No byte of a mapped slice is ever read by this code: the kernel reads it, and a truncated file is an error of this one
-//! connection (EFAULT, or an early end from `sendfile`), where a read from user code would be a SIGBUS. This thread
-//! does not wait either while the kernel reads one from the disk: the cache checks before each call that they are in
-//! memory and verified.
+//! Only the kernel reads memory-mapped slices. A truncated file therefore fails just one connection (with EFAULT or an early end from
+//! `sendfile`), whereas a read in user space would raise SIGBUS. The network thread never blocks on the disk either, because the cache
+//! checks before each send that the bytes are in memory and verified.
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::Pin;
@@ -119,7 +118,7 @@ impl<T: Transport> ClientSocket<T> {
 
     /// Pushes unconsumed `bytes` back, so that the next read returns them.
     pub(super) fn unread(&mut self, bytes: &[u8]) {
-        // A copy, because a slice would keep all of the reader's buffer.
+        // Copy the bytes, because a shared slice would keep the reader's whole buffer alive.
         self.early = [bytes, &self.early].concat().into();
     }
 
@@ -141,7 +140,7 @@ impl<T: Transport> ClientSocket<T> {
         let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
         let writable = sockopt::set_socket_send_buffer_size(tcp, 1)
             .and_then(|()| poll(&mut socket, Some(&Timespec::default())));
-        // Linux doubles the size that is set.
+        // Restore the original buffer size. Pass half of it, because Linux doubles the value.
         if let Err(error) = sockopt::set_socket_send_buffer_size(tcp, size / 2) {
             tracing::debug!(%error, "a send buffer stays small");
         }
@@ -167,7 +166,7 @@ impl<T: Transport> ClientSocket<T> {
             return false;
         }
         let Exchange { interim, presence, .. } = &*self.exchange;
-        // A socket that was reset has no peer. `POLLHUP` would not tell, because macOS sets it for a closed half too.
+        // Detect a reset by the failure of `peer_addr`. `POLLHUP` is ambiguous, because macOS also sets it for a half-close.
         let is_gone = tcp.peer_addr().is_err() || !interim.is_open();
         if !is_gone && presence.take_probe() {
             interim.push(http::StatusCode::PROCESSING, &http::HeaderMap::new());
@@ -182,7 +181,8 @@ impl<T: Transport> ClientSocket<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // The client would take any close for the end of such a body, so only a shutdown after its last byte may close.
+        // For a close-delimited body, make an early close send a TCP reset, so that the client does not mistake it for the end of the body.
+        // `poll_shutdown` undoes this after the last byte.
         if self.exchange.ends_with_close.load(Ordering::Relaxed) && !self.resets_on_close {
             self.resets_on_close = true;
             set_reset_on_close(self.io.inner().tcp().as_fd(), true);
@@ -219,7 +219,7 @@ impl<T: Transport> ClientSocket<T> {
             return Poll::Ready(Ok(()));
         }
         ready!(transport.tcp().poll_write_ready(cx))?;
-        // The client has made room, even if not for all records.
+        // A writable socket shows that the client is reading, so restart the timeout even if some TLS records do not fit yet.
         self.exchange.reset_send_timeout();
         Pin::new(&mut self.io).poll_flush(cx)
     }
@@ -257,7 +257,7 @@ impl<T: Transport> ClientSocket<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<Option<usize>>> {
         if self.reading.is_some() {
-            // Another thread is sending the first slice.
+            // Do not copy the first slice while another thread is sending it.
             return Poll::Ready(Ok(None));
         }
         let backlog = self.backlog.get_or_insert_default();
@@ -338,7 +338,7 @@ impl<T: Transport> Write for ClientSocket<T> {
         }
         let mut part;
         let slices = match &mut this.pace {
-            // The part that another thread sends was handled above.
+            // Skip the bandwidth check while another thread is sending, because that write passed the check when it began.
             Some(pace) if this.reading.is_none() => {
                 part = [IoSlice::new(&[]); pace::MAX_WRITE_SLICES];
                 ready!(pace.poll_allowed_slices(cx, &this.exchange, slices, &mut part))
@@ -360,11 +360,12 @@ impl<T: Transport> Write for ClientSocket<T> {
                     && let Some(tcp) = this.io.inner().bare()
                     && *bytes < slices.iter().map(|slice| slice.len()).sum()
                 {
-                    // Otherwise the next call would put pages into a pipe only to learn that.
+                    // A partial write suggests that the socket is full. Check now, or the next write would put pages into a pipe only to
+                    // find that it cannot send them.
                     clear_ready_if_full(tcp);
                 }
                 if this.is_http2 {
-                    // Its flushes are rare, and progress must keep the connection open.
+                    // Count each HTTP/2 write as a flush. Real flushes are rare, and a connection that makes progress must not time out.
                     this.exchange.on_flushed();
                 }
                 if this.pace.is_some() {
@@ -384,7 +385,7 @@ impl<T: Transport> Write for ClientSocket<T> {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         if this.exchange.is_asked_to_unpin() {
-            // hyper's queue is empty now. It polls the body when the task runs again.
+            // hyper's write queue is now empty. Wake the task so that hyper polls the body, which can then unpin its cached object.
             this.exchange.clear_unpin_request();
             cx.waker().wake_by_ref();
         }
@@ -401,7 +402,8 @@ impl<T: Transport> Write for ClientSocket<T> {
             }
         }
         if this.poll_flush_tls(cx)?.is_pending() {
-            // A connection that parked now would take its buffers back at once, without ever yielding.
+            // Prevent parking (freeing the buffers) while TLS output is pending. The connection would unpark at once to flush, and would
+            // loop without yielding.
             this.exchange.parking.set_starved(false);
             this.exchange.on_write_blocked();
             return Poll::Pending;
@@ -414,7 +416,8 @@ impl<T: Transport> Write for ClientSocket<T> {
             && this.exchange.phase() == Phase::Idle
             && !this.is_acknowledged()
         {
-            // The time for the client's next request begins when it has this response.
+            // Restart the idle timer, because the grace period for another request should begin only when the client has received this
+            // response.
             this.exchange.enter(Phase::Idle);
         }
         Poll::Ready(Ok(()))
@@ -427,7 +430,8 @@ impl<T: Transport> Write for ClientSocket<T> {
         if this.exchange.phase() != Phase::Lingering {
             ready!(this.poll_flush_backlog(cx))?;
             if this.exchange.node().is_draining() && this.is_acknowledged() {
-                // The node need not wait for the alert that ends TLS, which a client that is gone never acknowledges.
+                // All response data is acknowledged, so do not delay shutdown for the TLS closing alert, which a vanished client would
+                // never acknowledge.
                 this.unconfirmed_bytes = 0;
             }
             ready!(Pin::new(&mut this.io).poll_shutdown(cx))?;
@@ -437,7 +441,7 @@ impl<T: Transport> Write for ClientSocket<T> {
             if !this.exchange.should_linger() {
                 return Poll::Ready(Ok(()));
             }
-            // From here the sweep's limit runs; bytes that arrive do not prolong it.
+            // Entering this phase starts the linger timeout. Incoming bytes do not extend it.
             this.exchange.enter(Phase::Lingering);
         }
         let mut scratch = [0; 4096];
@@ -479,7 +483,7 @@ impl<T: Transport> Drop for ClientSocket<T> {
     fn drop(&mut self) {
         let node = self.exchange.node();
         let socket = self.io.inner().tcp().as_fd();
-        // A client that does not read leaves megabytes in the kernel; a reset gives them back at once.
+        // Reset the connection to free its kernel buffers at once. A client that stops reading can leave megabytes queued there.
         if matches!(self.exchange.cut_reason(), Some(CutReason::Stalled | CutReason::Revoked)) {
             set_reset_on_close(socket, true);
             return;

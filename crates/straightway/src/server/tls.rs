@@ -30,7 +30,7 @@ pub enum TlsError {
     Pem {
         /// What the file should contain: "certificate" or "private key".
         what: &'static str,
-        /// The file.
+        /// The path of the unusable file.
         path: PathBuf,
         /// The error from reading or parsing the file.
         source: rustls_pki_types::pem::Error,
@@ -56,7 +56,7 @@ impl fmt::Display for TlsError {
 impl Error for TlsError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         Some(match self {
-            // The library's own message for it would only add "I/O error".
+            // Return the inner error directly, because the PEM library's wrapper only adds the words "I/O error".
             Self::Pem { source: rustls_pki_types::pem::Error::Io(error), .. } => error,
             Self::Pem { source, .. } => source,
             Self::Pair(error) => error,
@@ -83,7 +83,7 @@ struct Files {
 impl Files {
     fn from_paths(paths: &TlsPaths) -> Self {
         let seen = |path: &Path| -> Option<[u8; 32]> {
-            // A pipe can be read only once.
+            // Hash only regular files. Reading a pipe here would consume its content before the certificate is loaded.
             let content = path.is_file().then(|| std::fs::read(path))?.ok()?;
             Some(Sha256::digest(content).into())
         };
@@ -97,7 +97,7 @@ pub(crate) struct LoadedCertificate(Arc<CertifiedKey>, Files);
 impl LoadedCertificate {
     /// Reads certificate and key, and checks that they belong together.
     pub(crate) fn read(paths: &TlsPaths) -> Result<Self, TlsError> {
-        // Looked at first: a change after this moment is noticed later.
+        // Hash the files before loading them, so that a change in between is detected by the next check.
         let files = Files::from_paths(paths);
         Ok(Self(Arc::new(read(paths)?), files))
     }
@@ -133,7 +133,7 @@ impl RenewableCertificate {
             return None;
         }
         let read = read(&files.paths);
-        // Also after a failure, which is reported once for each change.
+        // Record the new digests even if loading failed, so that the error is reported only once per change.
         *self.files.lock() = files;
         Some(read.map(|key| self.current.store(Arc::new(key))))
     }
@@ -166,7 +166,7 @@ fn read(paths: &TlsPaths) -> Result<CertifiedKey, TlsError> {
     let key = pem::private_key(&paths.key).map_err(failed("private key", &paths.key))?;
     let pair = |chain| CertifiedKey::from_der(chain, key.clone_key(), &ring::default_provider());
     let pair = match pair(chain.clone()) {
-        // Some files have the authority first. Clients expect the certificate of the key there.
+        // Retry with the chain reversed, because some files list the CA first. Clients expect the leaf certificate first.
         Err(rustls::Error::InconsistentKeys(_)) if chain.len() > 1 => {
             chain.reverse();
             pair(chain)
@@ -217,7 +217,7 @@ mod tests {
             LoadedCertificate::read(&TlsPaths { cert, key }).expect("a pair"),
         );
         let served = certificate.served();
-        // As `openssl x509 -enddate` prints them.
+        // The certificates' expiry times from `openssl x509 -enddate`, as Unix seconds.
         let first = 4_948_817_390;
         let renewed = 4_951_588_219;
         let issuer = 2_113_937_300;

@@ -57,7 +57,7 @@ impl NetworkThread {
         node.first_thread.get_or_init(|| runtime.handle().clone());
         let (queue, incoming) = mpsc::channel(QUEUED_CONNECTIONS);
         let (finished, done) = oneshot::channel();
-        // Starts at 1: 0 means "never" where times are kept.
+        // The clock starts at 1, because a stored timestamp of 0 means "never".
         let clock_ms = Arc::new(AtomicU64::new(1));
         let clock = clock_ms.clone();
         let thread = std::thread::Builder::new().name(format!("net-{index}")).spawn(move || {
@@ -67,7 +67,8 @@ impl NetworkThread {
             let pool =
                 Arc::new(WorkerConnections::new(index, node, tls, connection::builder(), clock));
             runtime.block_on(run(pool, incoming, stop));
-            // Remaining tasks hold sockets and pins. They must end with the runtime before the end of the thread is reported.
+            // Drop the runtime before reporting that the thread has finished, so that its remaining tasks release their sockets and cache
+            // pins.
             drop(runtime);
             let _ = finished.send(());
         })?;
@@ -127,7 +128,8 @@ async fn run(
     pool.wake_all();
     let finished = async {
         pool.wait_until_empty().await;
-        // Stores are tasks of this thread, and go on after their clients have the last byte.
+        // Also wait for the proxy's cache writes, which run on this thread and can continue after their clients have received the last
+        // byte.
         if let Some(proxy) = pool.node.proxy() {
             proxy.stores_finished().await;
         }
@@ -151,7 +153,7 @@ async fn sweep(pool: Arc<WorkerConnections>) {
     let started = Instant::now();
     loop {
         pool.node.storage.disk_watch().tick();
-        // The limits may have changed.
+        // Read the limits on every iteration, because a configuration reload may change them.
         let limits = pool.node.limits();
         let shortest = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
         let period = (shortest / 8).clamp(Duration::from_millis(5), Duration::from_millis(250));
@@ -176,7 +178,7 @@ fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
             return;
         }
     };
-    // Without this a small answer waits for the client's delayed acknowledgement.
+    // Disable Nagle's algorithm, which would hold a small response back until the client's delayed ACK arrives.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "a connection went away at once");
         return;
@@ -198,7 +200,7 @@ async fn drive(pool: &Arc<WorkerConnections>, stream: TcpStream, exchange: Arc<E
     let Some(acceptor) = pool.tls.as_ref().filter(|_| exchange.is_encrypted()) else {
         return connection::serve(pool, stream, &exchange).await;
     };
-    // Boxed, so that the task does not keep the handshake's state.
+    // Box the handshake future, so that its memory is freed when the handshake ends.
     let Some(stream) = Box::pin(handshake(acceptor, stream, &exchange)).await else { return };
     if stream.get_ref().1.alpn_protocol() == Some(tls::ALPN_HTTP2) {
         Box::pin(http2::serve(pool, ClientSocket::new(stream, exchange.clone()), exchange)).await;
@@ -215,7 +217,7 @@ async fn handshake(
 ) -> Option<Box<TlsStream<TcpStream>>> {
     let accepting =
         acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(MAX_ENCRYPTED_BYTES)));
-    // The handshake has the same time limit as a request head. It needs its own timer, because the sweep does not see it.
+    // The handshake needs its own timer, because the periodic timeout check does not cover it. It uses the request header timeout.
     match tokio::time::timeout(exchange.node().limits().header_timeout, accepting).await {
         Ok(Ok(stream)) => return Some(Box::new(stream)),
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),

@@ -84,7 +84,7 @@ impl ListingTurn {
 
     fn cache_rows(&mut self, kind: &'static str, change: u64, rows: &Arc<[NameRow]>) {
         let is_large = rows.iter().map(|row| row.versions).sum::<usize>() >= MIN_VERSIONS_TO_CACHE;
-        // Rows that replace others end with their timer.
+        // Start an expiry timer only for a new entry. Replacement rows expire with the timer that is already running.
         if is_large && self.0.insert(kind, (change, rows.clone())).is_none() {
             let by_kind = OwnedMutexGuard::mutex(&self.0).clone();
             tokio::spawn(async move {
@@ -105,7 +105,7 @@ fn rows_of(
     let mut counted = HashSet::new();
     inventory.each(&ArtifactName::all(kind), |artifact| {
         let repository = &artifact.name.repository;
-        // The length tells `library/alpine` from `alpine`, which selects it too.
+        // Compare the lengths too, because `selects` alone would treat `alpine` and `library/alpine` as the same repository.
         let is_same = current.as_ref().is_some_and(|name| {
             name.repository.len() == repository.len() && name.selects(repository)
         });

@@ -1,4 +1,4 @@
-//! Asking a running node to read its settings again. One task answers, so reloads never overlap.
+//! Lets callers request a configuration reload. A single task handles the requests, so reloads never overlap.
 use std::error::Error;
 use std::sync::Arc;
 

@@ -34,7 +34,8 @@ impl ConnectionSlots {
             if in_use > 0 {
                 let permits = self.permits.clone();
                 let in_use = u32::try_from(in_use);
-                // Served before later requests for a permit.
+                // Retire the remaining surplus permits as connections close. The semaphore is fair, so this task gets them before later
+                // connections do.
                 tokio::spawn(async move {
                     if let Ok(ended) = permits.acquire_many_owned(in_use.unwrap_or(u32::MAX)).await
                     {

@@ -1,4 +1,4 @@
-//! Replaces `linux` on other systems, where sockets keep their defaults.
+//! Fallbacks for the `linux` module on other systems. The socket option setters do nothing.
 #![allow(clippy::unnecessary_wraps, reason = "the signatures are those of `linux`")]
 use std::io;
 use std::time::Duration;

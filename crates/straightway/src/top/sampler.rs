@@ -1,7 +1,7 @@
 //! Samples requests for the hottest-URL statistics. A busy thread counts only a fraction of its requests, and a quiet thread counts all.
 //!
-//! A request is chosen with a probability of one in 2<sup>n</sup> and then counts 2<sup>n</sup> times, so sums are right on average. `n`
-//! follows the thread's rate of requests, and is lower for requests that cost more or send more.
+//! A request is sampled with a probability of one in 2<sup>n</sup> and then counts 2<sup>n</sup> times, so the totals are correct on
+//! average. `n` grows with the thread's request rate, and is lower for cache misses and large responses.
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use straightway_proxy::bump;

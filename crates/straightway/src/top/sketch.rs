@@ -1,9 +1,8 @@
 //! A table of bounded size that finds the heavy hitters of a sliding window: by requests, by bytes and by misses.
 //!
-//! It is the algorithm of Misra and Gries, with weights. Each entry has a score for each measure. When the table is full, all scores are
-//! lowered until at most [`RETAINED_PER_METRIC`] of each measure are left, and entries without any are dropped. So an item loses at most
-//! one part in `RETAINED_PER_METRIC` of the measure's total. The counts that are shown are those since the item entered, so they are never
-//! too high.
+//! The table uses the weighted Misra-Gries algorithm, with one score per entry and metric. When it is full, all scores are lowered until at
+//! most [`RETAINED_PER_METRIC`] remain positive for each metric, and entries with only zero scores are dropped. An item is therefore
+//! undercounted by at most `total / RETAINED_PER_METRIC`. It is never overcounted, because reported counts start when it enters the table.
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
@@ -88,7 +87,7 @@ impl<T> Sketch<T> {
         self.step = (self.step + 1) % WINDOW_BUCKETS;
         self.entries.retain(|_, entry| {
             entry.steps[self.step] = UrlCounts::default();
-            // Otherwise an item that was heavy long ago would keep its place.
+            // Cap the score at the current window's total, so that a formerly popular item does not keep surviving pruning.
             let total = entry.total();
             entry.score = entry.score.combine(total, u64::min);
             total != UrlCounts::default()

@@ -76,7 +76,7 @@ impl InProcess {
             let chunk =
                 if node.is_draining() { Err(WarmError::Stopped) } else { chunk.map_err(broken) };
             async move {
-                // A stored body is always ready, and must not hold up the thread's clients.
+                // Yield after each chunk, because a cached body is always ready and would otherwise starve this thread's clients.
                 tokio::task::yield_now().await;
                 chunk
             }

@@ -1,6 +1,6 @@
 //! Serves stored objects like a static web server (`--web`): index pages, folder listings and media types by file extension.
 //!
-//! Programs read the lists too (`wget -r`, lftp, rclone, pip): the page has the form of nginx's, and so has the JSON.
+//! The HTML and JSON listings use nginx's formats, because programs such as `wget -r`, lftp, rclone and pip parse them.
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -88,7 +88,8 @@ async fn answer_key(
     if !exchange.node().protocols_for(&folder).web || !objects.is_folder(&folder).await? {
         return Err(Problem::not_found());
     }
-    // Links in the page are relative to the folder. `./`: a name may hold a colon or begin with a slash.
+    // Redirect to the name with a trailing slash, because the page's links are relative to the folder. The `./` keeps a colon or a leading
+    // slash from making the location absolute.
     let name = key.rsplit('/').next().unwrap_or_default();
     let location = HeaderValue::try_from(format!("./{}/", encode_segment(name)));
     let mut response = document_response(StatusCode::FOUND, HTML, Bytes::new());
@@ -144,7 +145,7 @@ fn render_html(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
     for child in &folder.children {
         let slash = if child.object.is_none() { "/" } else { "" };
         let name = escape_markup(&child.name);
-        // Browsers resolve these names, however they are written.
+        // Show these names without a link, because browsers resolve them to other paths, even if they are percent-encoded.
         if matches!(child.name.as_str(), "" | "." | "..") {
             let _ = write!(page, "{name}{slash}");
         } else {
@@ -172,7 +173,7 @@ fn render_html(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
 
 /// Formats a Unix time in milliseconds like `02-Jan-2026 03:04`, as in the lists of other servers.
 fn short_date(ms: u64) -> String {
-    // Fri, 02 Jan 2026 03:04:05 GMT
+    // The ranges below index an HTTP date such as `Fri, 02 Jan 2026 03:04:05 GMT`.
     let date = format_date(ms);
     let part = |range| date.get(range).unwrap_or_default();
     format!("{}-{}-{} {}", part(5..7), part(8..11), part(12..16), part(17..22))

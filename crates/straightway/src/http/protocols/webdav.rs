@@ -1,6 +1,6 @@
 //! The subset of WebDAV (RFC 4918) that sccache, rclone and file managers need.
 //!
-//! A folder is a prefix of keys. It is there while it has objects, so `MKCOL` keeps nothing.
+//! A folder is only a key prefix, which exists as long as an object has it. `MKCOL` therefore stores nothing.
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(super) fn options() -> Response<Body> {
     let headers = response.headers_mut();
     headers.insert(ALLOW, HeaderValue::from_static(METHODS));
     headers.insert(HeaderName::from_static("dav"), HeaderValue::from_static("1"));
-    // Without it, Windows asks for another protocol first.
+    // This header stops Windows from trying another protocol before WebDAV.
     headers.insert(HeaderName::from_static("ms-author-via"), HeaderValue::from_static("DAV"));
     response
 }
@@ -87,7 +87,7 @@ async fn describe(
         return Ok(None);
     }
     if depth == Depth::Infinity {
-        // RFC 4918 §9.1 allows the refusal.
+        // RFC 4918 §9.1 allows a server to refuse infinite depth.
         return Err(Problem::new(StatusCode::FORBIDDEN, "send Depth: 0 or Depth: 1"));
     }
     answer.add(&key, None);
@@ -110,13 +110,14 @@ impl Depth {
         match headers.get("depth").map(|depth| depth.as_bytes().trim_ascii()) {
             Some(b"0") => Self::Zero,
             Some(b"1") => Self::One,
-            // Also the meaning of a missing field (RFC 4918 §9.1).
+            // A missing header also means infinite depth (RFC 4918 §9.1).
             _ => Self::Infinity,
         }
     }
 }
 
-/// Handles MKCOL.
+/// Handles MKCOL, WebDAV's request to create a folder. Stores nothing, because a folder is only a key prefix. Responds with 201, or with
+/// 405 if the path already exists.
 pub(super) async fn make_collection(
     exchange: &Arc<Exchange>,
     parts: &Parts,
@@ -130,7 +131,7 @@ pub(super) async fn make_collection(
     for key in keys_of(parts.uri.path())? {
         let key = key.strip_suffix('/').unwrap_or(&key).to_owned();
         if describe(exchange.node(), parts, key, Depth::Zero).await?.is_some() {
-            // The status for an existing resource (RFC 4918 §9.3.1).
+            // MKCOL on an existing resource must fail with 405 (RFC 4918 §9.3.1).
             return Err(Problem::method(METHODS));
         }
     }
@@ -162,7 +163,7 @@ impl Answer {
         );
         match object {
             None => {
-                // sccache stops writing if a folder has no date. It has none of its own: its list is made now.
+                // Folders have no modification date, but sccache stops writing if the date is missing, so report the current time.
                 let date = format_date(now_ms());
                 let _ = write!(
                     xml,
@@ -198,7 +199,7 @@ impl Answer {
         loop {
             let folder = objects.list_folder(key, after.as_deref(), BATCH_ENTRIES).await?;
             for child in &folder.children {
-                // Clients would resolve such a link to a place outside the folder (RFC 4918 §8.3).
+                // Skip these names, because clients would resolve their links to a place outside the folder (RFC 4918 §8.3).
                 if matches!(child.name.as_str(), "" | "." | "..") {
                     continue;
                 }

@@ -56,8 +56,8 @@ pub(in crate::http) async fn answer(
     Some(response)
 }
 
-/// Lets a stored body continue from the origin if the cache fails midway. Takes the request out of `parts`, but prepares it for the origin
-/// only after such a failure.
+/// Wraps a cached `body` so that the rest is fetched from the origin if a cache read fails midway. Takes the contents of `parts` at once,
+/// but builds the origin request only after such a failure.
 fn with_lazy_fallback(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,

@@ -160,7 +160,8 @@ impl BodySource for Delivery {
         })
     }
 
-    /// Never called, because a `Delivery` switches sources internally and never returns `SourceStep::Elsewhere`.
+    /// Always fails. This method is called only after `poll_next` returns `SourceStep::Elsewhere`, which a `Delivery` never does because it
+    /// switches sources internally.
     fn rest(self: Box<Self>, _range: Range<u64>) -> RestSearch {
         Box::pin(std::future::ready(Err(ObjectError::BrokeOff)))
     }

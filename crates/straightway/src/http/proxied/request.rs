@@ -25,7 +25,7 @@ pub(in crate::http) fn find_route(
         return Err(refused("send one Host header".to_owned()));
     }
     let host = host_of(&parts.uri, &parts.headers);
-    // Origins may read anything else in different ways (RFC 9112 §3.2).
+    // Reject a malformed host, because origins may interpret it in different ways (RFC 9112 §3.2).
     if !is_host(host) {
         return Err(refused(
             "the Host header is no host; send a name, and a port if needed".to_owned(),
@@ -34,7 +34,7 @@ pub(in crate::http) fn find_route(
     let routes = origins.routes.load();
     let route = routes.choose(host, parts.uri.path());
     let route = route.map_err(|error| refused(error.to_string()))?;
-    // Others are for the node's own objects.
+    // Ignore a route without origins. It applies to objects uploaded to this node, which are not proxied.
     let route = route.filter(|route| !route.settings.origins.is_empty());
     let is_open = route.is_some_and(|route| route.settings.host.is_none());
     if is_open && !host::is_served(&parts.uri, &node.requests.hosts) {
@@ -56,7 +56,8 @@ pub(in crate::http) fn build_request(
         tunnel::add_upgrade_headers(&mut headers);
     }
     headers.remove(FROM_MEMBER);
-    // A token of this node is for the node and the other members; all other credentials are the origin's.
+    // Remove `Authorization` if it holds one of this node's tokens, which only cluster members may see. Any other credentials are meant for
+    // the origin.
     let tokens = &exchange.node().tokens;
     let token_name = route.preset().and_then(|_| tokens.presented_name(&headers));
     let shown_token = if tokens.is_any_presented(&headers) {

@@ -46,13 +46,14 @@ pub(super) async fn page(
         PrefixScope::Above(named) => page_across_models(bucket, request, named.as_ref()).await?,
     };
     fill_missing_etags(bucket, &mut page).await;
-    // A list of the stored models may need no document.
+    // Record a hit here, because listing the cached models may make no mirror request that would record an outcome.
     bucket.record_step(Served::Hit, None);
     Ok(page)
 }
 
-/// Lists one page for a prefix that can span several models, such as `ORG/`. Finding those models takes time proportional to the number of
-/// stored files, so it is skipped if the whole page lies within one model.
+/// Lists one page for a prefix that can span several models, such as `ORG/`. The search for those models scans all stored files, so it is
+/// skipped if the model in which the previous page ended fills this page. `named` is the model that a prefix like `ORG/MODEL` names
+/// exactly.
 async fn page_across_models(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
@@ -68,7 +69,8 @@ async fn page_across_models(
         unfinished = (!page.entries.is_empty()).then_some(folder);
     }
     let mut folders = folders_below(bucket, request, named.cloned()).await?;
-    // It may have been evicted since its first page, and would then seem to have fewer files.
+    // Always include the partly listed model. If it was evicted since the previous page, the client would otherwise miss its remaining
+    // files.
     folders.extend(unfinished);
     page_from_folders(bucket, request, folders, named).await
 }
@@ -160,13 +162,14 @@ async fn folders_below(
             Err(error) => failure = Some(error),
         }
     }
-    // Default versions come first, and hide the others. A loader would otherwise take the files of several for one model.
+    // If a model's default version is listed, omit its other versions, or a loader would mix their files into one model. The loop visits
+    // default versions first.
     for version in stored_versions(bucket, request.prefix()).await?.into_iter().rev() {
         if !folders.contains(&version.default_folder) && is_readable(bucket, &version).await {
             folders.insert(version.folder);
         }
     }
-    // Neither a wrong secret nor an outage may look like an empty list.
+    // Report a wrong secret or a hub outage as an error instead of returning an empty list.
     if folders.is_empty() && bucket.login.bearer.is_err() {
         bucket.check_reader(&request.encoded_prefix())?;
     }
@@ -224,7 +227,7 @@ impl StoredVersion {
     fn from_artifact(mut artifact: Artifact) -> Option<Self> {
         artifact.files.retain(|file| file.stored_bytes > 0);
         artifact.files.sort_by_key(|file| Reverse(file.stored_bytes));
-        // The inventory's names are in lower case, and its paths as they were fetched.
+        // Take the name's original case from a file path, because the inventory lowercases names but not paths.
         let name = artifact.name.repository.as_str();
         let fetched = artifact.files.first()?.path.get(..name.len());
         let spelled = fetched.filter(|fetched| fetched.eq_ignore_ascii_case(name)).unwrap_or(name);

@@ -1,7 +1,7 @@
 //! The S3 listener: serves each mirror of a hub as a read-only bucket.
 //!
-//! It translates a request into those that a client of the hub would send. So storage, outages, rights and the zero-copy path are the
-//! mirror's. The crate `straightway-s3` has the protocol.
+//! Each S3 request is translated into the requests that a hub client would send, so the mirror handles storage, outages, permissions and
+//! zero-copy sending. The `straightway-s3` crate implements the protocol.
 mod bucket;
 mod file_list;
 mod list;
@@ -36,7 +36,7 @@ pub(super) fn respond<'a>(
         exchange.count_s3_steps();
         let mut response =
             answer.unwrap_or_else(|error| xml_response(exchange, parts, error.into_response()));
-        // Each reader has its rights and its commit, so no cache in between may share an answer.
+        // Forbid shared caching, because a response depends on the client's permissions and on the commit pinned for that client.
         response
             .headers_mut()
             .entry(CACHE_CONTROL)
@@ -87,7 +87,7 @@ fn xml_response(exchange: &Exchange, parts: &Parts, xml: Response<String>) -> Re
     if parts.method == Method::HEAD {
         return xml.map(|_| Body::Empty);
     }
-    // This also replaces a body that the mirror has begun.
+    // Register the XML as the response body, replacing any body that the mirror has already started.
     exchange.start_body(ReadPath::Pread, xml.body().len() as u64, None);
     xml.map(|text| Bytes::from(text).into())
 }

@@ -10,7 +10,7 @@ use super::bucket::MirrorBucket;
 use super::file_list::FileList;
 use super::refusal::{self, unavailable};
 
-/// A model resolved to one fixed commit for one S3 client, which has passed the node's permission check.
+/// A model resolved to one fixed commit for one S3 client. The client has already passed the node's permission check.
 pub(super) struct PinnedModel<'a> {
     bucket: &'a MirrorBucket<'a>,
     repository: HubRepository,
@@ -163,7 +163,8 @@ async fn newest_commit(
     let target = format!("{api}/revision/{}", folder.encoded_revision());
     let commit = match (bucket.fetch(Method::GET, target).await, file) {
         (Ok((description, _)), _) => Commit::described_by(description.body()),
-        // In an outage, a file may be stored without the description of its model.
+        // Fall back to the commit in the file's headers. During a hub outage, the file may be cached even though the model's metadata is
+        // not.
         (Err(_), Some(file)) => {
             let (head, _) = bucket.fetch(Method::HEAD, folder.hub_path(file)).await?;
             HubRequest::commit_of(head.headers()).and_then(Commit::named)

@@ -1,4 +1,5 @@
-//! GetObject and HeadObject. Conditions and ranges are judged here, because the mirror has no dates, and ignores both for `HEAD`.
+//! Handles S3 `GetObject` and `HeadObject`. This module evaluates preconditions and ranges itself, because the mirror has no modification
+//! dates and ignores those headers for `HEAD`.
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -42,7 +43,7 @@ pub(super) async fn answer(
         ReadPlan::Whole if request.is_for_part && file.len > 0 => {
             (StatusCode::PARTIAL_CONTENT, 0..file.len)
         }
-        // S3 also sends the whole file for several ranges.
+        // A request for several ranges gets the whole file, as it does from S3.
         ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..file.len),
         ReadPlan::Single(range) => (StatusCode::PARTIAL_CONTENT, range),
         ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),
@@ -82,13 +83,14 @@ fn plan(sent: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan 
         etag: file.etag.as_bytes(),
         last_modified_ms: u64::from(model.commit.date_seconds) * 1000,
     };
-    // As for `GET`, because S3 applies a range to `HEAD` too.
+    // Evaluate every request as a `GET`, because S3 applies a range to `HEAD` too.
     let judge =
         |fields: &HeaderMap| ReadPlan::of(&Method::GET, fields, current, true, file.len, now_ms());
     let since = sent
         .get(IF_MODIFIED_SINCE)
         .and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
-    // The branch may have moved to this commit at any time after the commit's date.
+    // Ignore a past `If-Modified-Since` unless it equals the commit's date. The branch may have moved to this commit long after that date,
+    // so a 304 could be wrong.
     if model.is_branch_or_tag()
         && since.is_some_and(|since| since != date_of(&model.commit) && since < SystemTime::now())
     {
@@ -122,7 +124,7 @@ async fn fetch_range(
     if !head.status.is_success() {
         return Err(refusal::from_response(head.status, &head.headers));
     }
-    // Clients write whatever they get at the offset that they have asked for.
+    // Verify the range and the `ETag`, because clients write the bytes at the requested offset without checking them.
     let expected = is_part.then(|| content_range(range, file.len));
     if head.headers.get(CONTENT_RANGE) != expected.as_ref()
         || etag_in(&head.headers).as_ref() != Some(&file.etag)
@@ -149,7 +151,7 @@ fn add_file_headers(fields: &mut HeaderMap, commit: &Commit, file: FileHead) {
         file.media_type.unwrap_or(HeaderValue::from_static("application/octet-stream")),
     );
     fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    // A link can have any file sent as HTML, with `response-content-type`.
+    // Sandbox the response, because a link can use `response-content-type` to make a browser render any file as HTML.
     fields.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
     fields.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }

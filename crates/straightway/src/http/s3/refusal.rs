@@ -1,4 +1,4 @@
-//! The errors of the node and of the hub, as errors of S3.
+//! Converts errors from the node and the model hub into S3 errors.
 use std::borrow::Cow;
 
 use http::header::RETRY_AFTER;

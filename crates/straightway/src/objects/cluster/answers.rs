@@ -1,4 +1,4 @@
-//! Answers the questions of members (`questions.rs`) from this node's cache.
+//! Answers cluster members' listing, count and disk usage queries (see `questions.rs`) from this node's cache.
 use std::iter::successors;
 use std::sync::Arc;
 

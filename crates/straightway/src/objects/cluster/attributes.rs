@@ -1,4 +1,4 @@
-//! The attributes of the cluster's objects: the encoded response fields of a PUT, which are kept with each copy.
+//! Loads a cluster object's attributes: the response headers set by its PUT, which are encoded and stored with each copy.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,7 +31,7 @@ pub(super) async fn load(
         Ok(found) => found,
         Err(error) => {
             tracing::debug!(key = %entry.key, %error, "an object is served without its headers");
-            // The missing headers may forbid caching the object.
+            // Send `no-cache` to be safe, because the unavailable headers may forbid caching.
             let no_cache = (CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             let fields = StoredFields { list: vec![no_cache], ..StoredFields::default() };
             return fields.encode().unwrap_or_default();
@@ -47,7 +47,7 @@ async fn backfill_attributes(storage: &Storage, entry: &Entry, object: &Object, 
     let left_ms = entry.expires_ms.saturating_sub(now_ms());
     let ttl = (entry.expires_ms != 0).then(|| Duration::from_millis(left_ms));
     if let Err(error) = storage.renew(object, attributes, ttl).await {
-        // Another reader was first, or the next one tries again.
+        // The failure is harmless. Either another reader has already added the headers, or the next reader will retry.
         tracing::debug!(key = %entry.key, %error, "the headers could not be added to the local copy");
     }
 }

@@ -1,4 +1,4 @@
-//! Counts the responses of origins on all members. One that several members hold counts once.
+//! Counts the cached origin responses across all members. A response that several members hold counts once.
 use futures_util::future::join_all;
 use straightway_cluster::catalogue;
 use tokio::time::Instant;
@@ -21,7 +21,8 @@ impl ClusterObjects {
         for (mut hashes, of_member) in join_all(asked).await {
             count.is_partial |= of_member.is_partial;
             count.missing.extend(of_member.missing);
-            // Several forms of one URL have the same hash, so they are numbered.
+            // Variants of one URL share a hash. Number equal hashes within each member, so that `dedup` merges only the copies on different
+            // members.
             hashes.sort_unstable();
             all.extend(hashes.chunk_by(u64::eq).flat_map(|same| same.iter().copied().enumerate()));
         }
@@ -53,7 +54,8 @@ impl ClusterObjects {
                     cursor = batch.cursor;
                 }
                 Err(member) => {
-                    // A member that has answered before only has too many responses for the time.
+                    // Report the member as missing only if its first batch failed. A later failure means that it has too many responses to
+                    // count before the deadline.
                     missing.extend((from == 0).then_some(member));
                     break;
                 }

@@ -1,4 +1,4 @@
-//! The description of a cluster's object. All members serve the same one, although their copies have different timestamps.
+//! A cluster object's metadata. All members serve the same metadata, although their local copies have different timestamps.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -36,7 +36,8 @@ impl ObjectDescription {
     /// Decodes the object's stored response headers. If they lack `Content-Encoding`, it is taken from the catalogue entry.
     pub(crate) fn fields(&self) -> StoredFields {
         let mut fields = StoredFields::decode(&self.attributes);
-        // Two members may store versions of a key in the same second, and neither knows of the other then.
+        // Always assume that another version has the same `Last-Modified` second, because two members can store the same key concurrently
+        // without knowing it.
         fields.shared_second = true;
         if !fields.list.iter().any(|(name, _)| *name == CONTENT_ENCODING)
             && !self.entry.content_encoding.is_empty()

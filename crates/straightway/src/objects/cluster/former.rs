@@ -20,7 +20,8 @@ const MAX_LISTED_FOLDERS: usize = 3;
 const MAX_SCANNED_OBJECTS: usize = 100;
 /// The timeout for searching the cache for leftover cluster objects in [`warn_of_member`].
 const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long startup waits for another member to supply a missing record of kept content. See [`check_keeps`].
+/// How long startup waits for another member to supply a lost record of kept (eviction-protected) content. After this timeout,
+/// [`check_keeps`] refuses to start the node.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 const RECORD_RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -58,8 +59,9 @@ pub(crate) async fn check_new_cluster(
     Err(ClusterError::Config { what })
 }
 
-/// Refuses to start a member that has lost its records of kept content (for example, because a disk is not mounted), unless another member
-/// can supply one. Starting would report the records as lost, and the cluster stops keeping content once all members have done so.
+/// Refuses to start a member that has lost its records of kept (eviction-protected) content, for example because a disk is not mounted. If
+/// every member started and reported the loss, the content would lose its protection. The check passes if another member can supply a
+/// record.
 ///
 /// # Errors
 /// [`ClusterError::Config`] says what is at stake and what to do.
@@ -76,7 +78,7 @@ pub(crate) async fn check_keeps(
     let any_found = async {
         loop {
             for entry in &records {
-                // The others may have changed or ended the keep meanwhile.
+                // A record that has left the catalogue also passes the check, because other members have since replaced or removed it.
                 if cluster.catalogue().by_object(entry.object).is_none()
                     || cluster.bring(entry).await.is_ok()
                 {

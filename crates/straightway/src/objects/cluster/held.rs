@@ -1,7 +1,8 @@
-//! The responses of origins in this member's cache, page by page, in an order that all members share.
+//! Lists this member's cached origin responses page by page, in an order that all members share.
 //!
-//! A response's *place* is its key, if that is the same on all members. The variants and other forms of a URL, its *family*, have keys
-//! that are not. Their places are the [`cluster_wide_key`] and a running number, so a family is always read as a whole.
+//! Responses are ordered by a sort key called `place`, which is normally the cache key. The variants of one URL (a *family*) have cache
+//! keys that differ between members, so they use [`cluster_wide_key`] plus a sequence number instead. Numbering them requires reading the
+//! whole family at once.
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -125,7 +126,7 @@ async fn describe(
     if family.first().is_some_and(|key| family_of_key(key).is_some()) {
         for same in found.chunk_by_mut(|left, right| left.place == right.place) {
             for (number, response) in same.iter_mut().enumerate() {
-                // The space keeps the order, because it comes before all characters of a key.
+                // Separate the number with a space, which sorts before every character of a key and so preserves the order.
                 response.place = format!("{} {number:04}", response.place);
             }
         }

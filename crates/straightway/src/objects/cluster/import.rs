@@ -1,9 +1,9 @@
-//! Objects that were in the cache before the node was in a cluster. The first node imports them into the catalogue, and a joining
-//! node removes them. Of the responses of origins, the kept ones stay.
+//! Handles the objects that were cached before the node entered a cluster. The founder imports them into the cluster's catalogue, and a
+//! joining node removes them. Origin responses stay only if they are kept (protected from eviction).
 //!
-//! This is done once, before the node serves, because clients could not purge or replace objects that are missing in the
-//! catalogue. Objects that cannot be imported are dropped, because they might have been purged before a later attempt. If the
-//! import is interrupted, the next start continues it. No client was served until then.
+//! The import runs once, before the node serves requests, because clients cannot purge or replace an object that is not in the catalogue.
+//! An object that fails to import is dropped, because a later attempt could undo a purge. An interrupted import safely resumes at the next
+//! start, since no client has been served yet.
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -59,8 +59,8 @@ pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 
     priority
 }
 
-/// Handles the objects cached before this node became a member. The founder imports them into the cluster, and a joining node removes them.
-/// Kept files stay in both cases.
+/// Handles the objects cached before this node became a member. The cluster's founder (`first`) imports them into the cluster, and a
+/// joining node removes them. Kept (eviction-protected) files stay in both cases.
 ///
 /// # Errors
 /// Fails if completion cannot be recorded on disk. A restart would then repeat the import, and could restore objects purged in between.
@@ -74,7 +74,7 @@ pub(crate) async fn run(
         return Ok(());
     }
     let alone = || first && cluster.catalogue().members().len() <= 1;
-    // A single node will soon be its own leader. If the cluster has other members, this does not wait for them.
+    // Wait for a leader only while this node is the sole member, because it then elects itself soon. Never wait for other members.
     while alone() && !cluster.ready(READY_TIMEOUT).await {
         sleep(RETRY_DELAY).await;
     }
@@ -114,7 +114,7 @@ pub(crate) async fn run(
     discard(storage, &mut gone).await;
     let evicted = storage.stats().evictions.saturating_sub(evicted);
     done.log_summary(alone, evicted);
-    // This cache may have been in the cluster before.
+    // The remaining kept files may have missed purges, because this cache may have belonged to the cluster before.
     if !storage.keep_names().is_empty() {
         storage.responses().missed_purges(MissedPurges::OtherCache).await?;
     }
@@ -126,7 +126,7 @@ pub(crate) async fn run(
 /// clients cannot request these objects.
 async fn discard(storage: &Storage, keys: &mut Vec<String>) {
     if let Err(error) = storage.discard(keys).await {
-        // In a cluster, no client can request them. Their space will be reused.
+        // A warning is enough, because cluster clients cannot request these objects and their space will be reused.
         tracing::warn!(%error, "objects stored before the node joined could not be removed");
     }
     keys.clear();
@@ -208,11 +208,11 @@ async fn import_with_retries(
     let mut tries = 1;
     loop {
         match import(cluster, storage, meta).await {
-            // An object that the catalogue rejects will always be rejected.
+            // Do not retry, because the catalogue would reject the object again.
             Err(NotImported::Cluster(
                 error @ (ClusterError::Invalid { .. } | ClusterError::Config { .. }),
             )) => return Err(error.into()),
-            // An object that is given up here is lost, so a pause of the disk is no reason.
+            // Retry without limit while the disk is stalled, because giving up would lose the object.
             Err(_) if storage.is_stalled() => sleep(RETRY_DELAY).await,
             Err(error) if tries < MAX_ATTEMPTS => {
                 tracing::debug!(key = meta.key, %error, "an object could not be imported; trying again");
@@ -230,13 +230,13 @@ async fn import(
     storage: &Storage,
     meta: &ObjectMeta,
 ) -> Result<Brought, NotImported> {
-    // An interrupted start has imported it.
+    // An earlier, interrupted import has already committed this key.
     if cluster.catalogue().get(&meta.key).is_some() {
         return Ok(Brought::Here);
     }
     let Some(object) = storage.open(&meta.key).await? else { return Ok(Brought::Gone) };
     if is_response(object.attributes()) {
-        // It is a response of an origin that is not kept, and can be fetched again.
+        // Skip cached origin responses, which can be fetched again. Kept responses never reach this function.
         return Ok(Brought::Gone);
     }
     let meta = object.meta();

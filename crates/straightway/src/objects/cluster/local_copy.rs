@@ -9,7 +9,7 @@ use crate::storage::Storage;
 pub(crate) async fn open(storage: &Storage, entry: &Entry) -> Result<Option<Object>, CacheError> {
     let name = object_key(entry.object);
     match storage.open(&name).await? {
-        // Numbers of objects begin anew with a cluster, and the cache may be older than that.
+        // Object IDs restart in each new cluster, so an older cache may hold different content under the same ID.
         Some(object) if object.meta().digest != Some(entry.digest) => {
             tracing::warn!(object = ?entry.object, "removing a copy that is left from an earlier cluster");
             let removed = storage.remove_if(&name, Expect::Version(object.version())).await;

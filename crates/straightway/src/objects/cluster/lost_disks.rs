@@ -1,4 +1,4 @@
-//! Reports the copies that this member has lost with a disk, so that the cluster makes new ones before a reader misses them.
+//! Reports the object copies that were on a lost disk, so that the cluster replaces them before a reader needs them.
 use std::time::Duration;
 
 use straightway_cluster::Cluster;
@@ -16,7 +16,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Reports missing local copies to the cluster, at startup and whenever a disk is added or lost. Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster, storage: Storage) {
-    // A node that has always had one disk is not checked.
+    // Skip the startup check if this node has only ever had one disk.
     let mut checked = Some(storage.disk_set_version()).filter(|_| storage.was_always_single_disk());
     loop {
         let now = Some(storage.disk_set_version());
@@ -35,9 +35,9 @@ async fn report_missing_copies(cluster: &Cluster, storage: &Storage) {
         let page = cluster.catalogue().list("", after.as_deref(), BATCH_ENTRIES);
         for entry in page.iter().filter(|entry| entry.holders.contains(&cluster.id())) {
             let key = object_key(entry.object);
-            // The record of a keep is written again from the keep itself.
+            // Skip records of kept content, because this node rewrites them from its local state.
             if !storage.may_hold(&key) && !storage.responses().is_kept(&key) {
-                // Unlike an evicted copy, a damaged one is made again.
+                // Report the copy as damaged, because the cluster replaces damaged copies but not evicted ones.
                 cluster.damaged(entry.object);
                 lost += 1;
             }

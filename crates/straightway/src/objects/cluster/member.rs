@@ -5,7 +5,7 @@ use straightway_cluster::Cluster;
 
 use crate::storage::Storage;
 
-/// The objects of a cluster, as this member reads, lists and changes them.
+/// This member's handle for reading, listing and modifying the cluster's objects.
 #[derive(Debug)]
 pub(crate) struct ClusterObjects {
     pub(super) cluster: Cluster,

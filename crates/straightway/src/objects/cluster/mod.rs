@@ -1,10 +1,11 @@
-//! The node as a member of a cluster: the cluster's objects, some of them in this node's cache.
+//! Object storage for a cluster member, whose cache holds copies of some of the cluster's objects.
 //!
-//! The catalogue maps keys to objects. The cache keeps bytes under the object's own name, which no client can ask for.
+//! The replicated catalogue maps keys to object IDs. The cache stores each object's bytes under its ID, which clients cannot request
+//! directly.
 //!
-//! A `PUT` therefore stays invisible until its entry is applied. A purge removes entries from the catalogue first, and the bytes later.
-//! `sweep.rs` deletes bytes that no key refers to, once the member that began their `PUT` confirms that it gave up. Responses of
-//! origins are not in the catalogue, so lists and counts ask each member for them (`questions.rs`).
+//! A `PUT` becomes visible only when its catalogue entry is applied. A purge removes the entries first and the bytes later. `sweep.rs`
+//! deletes unreferenced bytes, once the member that began their `PUT` confirms that it gave up. Cached origin responses are not in the
+//! catalogue, so listing or counting them queries each member (`questions.rs`).
 mod answers;
 mod attributes;
 mod count;

@@ -71,7 +71,7 @@ impl ClusterObserver {
 
     /// Attaches the opened cache, and spawns a task that deletes the local copies of objects that the cluster has removed.
     pub(crate) fn attach_storage(&self, storage: &Storage) {
-        // Set once, at the start.
+        // This method is called only once, at startup, so `set` cannot fail.
         let _ = self.answering.set((storage.clone(), Handle::current()));
         let (sender, mut objects) = mpsc::channel(REMOVAL_QUEUE_CAPACITY);
         let store = CacheStore::new(storage.clone());
@@ -100,7 +100,7 @@ impl ClusterObserver {
 
     /// Stores the cluster handle. Called once the cluster has started.
     pub(crate) fn set_cluster(&self, cluster: Cluster) {
-        // Set once, at the start.
+        // This method is called only once, at startup, so `set` cannot fail.
         let _ = self.cluster.set(cluster);
     }
 
@@ -182,7 +182,7 @@ impl Observer for ClusterObserver {
             let question = serde_json::from_slice(question)
                 .map_err(|_| "it does not know the question; upgrade it")?;
             let (storage, runtime) = self.answering.get().ok_or("it is starting")?;
-            // Dropping the set ends the work.
+            // Use a `JoinSet`, so that the task is aborted if this future is dropped.
             let mut task = JoinSet::new();
             task.spawn_on(answer(question, storage.clone(), self.member.proxy()).boxed(), runtime);
             task.join_next().await.and_then(Result::ok).ok_or("it is being stopped")?
@@ -216,7 +216,7 @@ impl Observer for ClusterObserver {
     fn forget(&self, objects: Vec<ObjectId>) {
         let Some(queue) = self.forget.get() else { return };
         if let Err(error) = queue.try_send(objects) {
-            // They are no longer served, and the sweep will remove them.
+            // Dropping the batch is safe. The objects are no longer served, and the periodic sweep will delete their local copies.
             tracing::debug!(%error, "removed objects stay in the cache until the next sweep");
         }
     }
@@ -233,7 +233,7 @@ impl CacheObserver for ClusterObserver {
         let Some(object) = object_of_key(key) else {
             return self.cache_events.removed(key, why);
         };
-        // The record of a keep is written again from the keep itself.
+        // Do not report a record of kept content as lost, because this node rewrites it from its local state.
         let is_record =
             || self.answering.get().is_some_and(|(storage, _)| storage.responses().is_kept(key));
         if why != Removal::Removed

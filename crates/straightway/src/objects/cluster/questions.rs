@@ -1,4 +1,4 @@
-//! Asks the members about the responses of origins in their caches, of which the catalogue does not know. `answers.rs` is the other side.
+//! Queries the members for their cached origin responses, which the cluster's catalogue does not list. `answers.rs` handles the queries.
 //!
 //! Questions and answers are JSON, so that members of different versions ignore new fields and refuse new questions.
 use std::time::Duration;

@@ -35,7 +35,8 @@ impl ClusterObjects {
         };
         let here = open(&self.storage, &entry).await?;
         if here.is_none() && entry.holders.contains(&self.cluster.id()) {
-            // The copy was evicted or lost while the cluster could not be notified.
+            // The catalogue lists a local copy that is gone. Report the loss now, because the cluster could not be notified when it
+            // happened.
             self.cluster.lost(entry.object);
         }
         let attributes =
@@ -62,7 +63,7 @@ impl ClusterObjects {
     /// Returns whether an object exists under `key`, and marks the local copy as recently used.
     pub(in crate::objects) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
         let Some(entry) = self.live_entry(key).await? else { return Ok(false) };
-        // Without a copy here, one of another member is fetched when it is asked for.
+        // The object exists even without a local copy, because a read would fetch it from another member.
         self.storage.touch(&object_key(entry.object)).await?;
         Ok(true)
     }
@@ -84,8 +85,8 @@ impl ClusterObjects {
     }
 }
 
-/// Reports the local copy as damaged, or returns `error` if it has another cause. A copy reported as lost would count as evicted, and
-/// repair would not replace it.
+/// Reports the local copy as damaged if `error` is corruption or an I/O error, and returns any other error. Reporting it as lost instead
+/// would count as an eviction, so the cluster would not replace the copy.
 fn report_damage(cluster: &Cluster, entry: &Entry, error: CacheError) -> Result<(), ObjectError> {
     if !matches!(error, CacheError::Corrupt { .. } | CacheError::Io { .. }) {
         return Err(error.into());

@@ -95,7 +95,7 @@ impl BodySource for Members {
     fn rest(mut self: Box<Self>, range: Range<u64>) -> RestSearch {
         Box::pin(async move {
             let _ = timeout(LOCAL_COPY_TIMEOUT, self.chunks.stored()).await;
-            // Another reader may have brought it.
+            // Check the cache whatever the wait's outcome, because another reader may have stored the object.
             if let Ok(Some(object)) = open(&self.storage, &self.entry).await {
                 return Ok(RestLocation::Here(object));
             }

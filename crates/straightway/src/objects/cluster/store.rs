@@ -92,10 +92,11 @@ impl ObjectStore for CacheStore {
 
     fn forget(&self, ids: Vec<ObjectId>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            // After a crash they may reappear. The sweep then removes them, and names are never reused.
+            // A crash may undo this removal. That is harmless, because object IDs are never reused and the periodic sweep removes the
+            // objects again.
             let keys: Vec<String> = ids.into_iter().map(object_key).collect();
             if let Err(error) = self.0.discard(&keys).await {
-                // No client can request them any more, and their space will be reused.
+                // A warning is enough, because clients can no longer request these objects and their space will be reused.
                 tracing::warn!(%error, "objects of the cluster could not be removed");
             }
         })
@@ -155,8 +156,8 @@ impl ObjectReader for Reader {
             if offset >= end {
                 return Ok(Bytes::new());
             }
-            // Copied into a pooled buffer, because encryption reads the bytes, and reading the mapping of a truncated file would
-            // crash the process.
+            // Copy the bytes into a pooled buffer for encryption. Reading them through the memory map would crash the process if the file
+            // were truncated.
             let read = self.object.read(offset..end, Reason::Encrypt).await;
             let bytes = read.map_err(store_error("reading an object"))?;
             if end < self.object.len() {

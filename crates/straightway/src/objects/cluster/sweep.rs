@@ -43,7 +43,7 @@ pub(crate) async fn run(cluster: Cluster, storage: Storage, observer: Arc<Cluste
             early_sweeps -= 1;
             sleep(POST_PURGE_INTERVAL).await;
         }
-        // Without answers of other members, the local catalogue may be outdated.
+        // Skip this scan if the cluster is not ready, because the local catalogue may then be outdated.
         if !cluster.ready(READY_TIMEOUT).await {
             continue;
         }

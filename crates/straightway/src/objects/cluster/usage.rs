@@ -1,4 +1,4 @@
-//! What takes the space of a cluster: the objects of its catalogue, and the responses in the caches of all members.
+//! Measures a cluster's disk usage: the uploaded objects in its catalogue, and the origin responses cached on all members.
 use std::time::Duration;
 
 use straightway_cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Changes in a cluster. A majority of members commits them before they are answered.
+//! Stores and removes objects in a cluster. A majority of members commits each change before the client gets a response.
 use std::sync::Arc;
 
 use straightway_cluster::catalogue::{Condition as Agreed, Entry};
@@ -50,7 +50,7 @@ impl ClusterObjects {
         };
         let invalid = |error: ClusterError| ObjectError::Invalid(error.to_string());
         self.cluster.check(&info).map_err(invalid)?;
-        // In a cluster, each object is treated as if another version had the same `Last-Modified`.
+        // `shared_second` need not be stored, because cluster reads always assume that another version has the same `Last-Modified` second.
         let fields = StoredFields { shared_second: false, ..options.fields }.encode()?;
         let object = if fields.is_empty() {
             self.cluster.new_object()
@@ -114,7 +114,7 @@ impl ClusterPut<'_> {
         digest: [u8; 32],
     ) -> Result<bool, ObjectError> {
         let Self { member, object, mut info, condition } = self;
-        // The object counts as changed now, and not when its body began to come: other versions may have been served since.
+        // Timestamp the object at the end of the upload rather than the start, because other versions may have been served in between.
         let now_ms = now_ms();
         if info.expires_ms != 0 {
             let waited_ms = now_ms.saturating_sub(info.last_modified_ms);

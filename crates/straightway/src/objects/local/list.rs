@@ -31,11 +31,11 @@ impl LocalObjects {
             if objects.len() == limit {
                 break;
             }
-            // The iterator skips expired objects, which may take long. The time limit also ends the page then.
+            // Apply the deadline to `next` itself, because skipping many expired objects can take a long time.
             let Ok(next) = timeout_at(deadline, walk.next()).await else { break };
             match next {
                 None => return Ok(ObjectPage { objects, cursor: None, missing: Vec::new() }),
-                // From the time when this node was a member of a cluster. No client can request it.
+                // Skip objects left over from an earlier cluster membership, which clients cannot request.
                 Some(Ok(meta)) if is_object_key(&meta.key) => {}
                 Some(Ok(mut meta)) if meta.key.starts_with(prefix) => {
                     self.storage.responses().add_sliced_len(&mut meta).await;

@@ -22,7 +22,7 @@ impl LocalObjects {
 
     /// Opens the uploaded object under `key`. A cached origin response counts as not found.
     pub(in crate::objects) async fn find(&self, key: &str) -> Result<ObjectLocation, ObjectError> {
-        // Responses of origins are only served behind routes.
+        // Ignore cached origin responses, which only the proxy may serve.
         let found =
             self.storage.open(key).await?.filter(|object| !is_response(object.attributes()));
         Ok(found.map_or(ObjectLocation::Nothing, |object| ObjectLocation::Here(object, None)))

@@ -49,7 +49,7 @@ impl LocalObjects {
     ) -> Result<(), ObjectError> {
         let mut expect = Expect::Any;
         if !condition.is_unconditional() {
-            // The version that the condition was judged by is the one that is removed, or none is.
+            // Remove only the version that passed the precondition, in case the object is replaced concurrently.
             let object = self.storage.open_to_change(key).await?.ok_or(ObjectError::NotFound)?;
             condition.evaluate(Some(object.meta()))?;
             expect = Expect::Version(object.version());
@@ -83,7 +83,7 @@ impl LocalPut<'_> {
         mut writer: TimedWriter,
         digest: [u8; 32],
     ) -> Result<bool, ObjectError> {
-        // As late as can be: the object is given its time when it is finished.
+        // Check for another write in the same second just before `writer.finish`, because that call assigns the object's timestamp.
         let version = self.local.recent.begin(self.key).await;
         self.fields.shared_second = version.shares_second;
         writer.set_attributes(self.fields.encode()?)?;
@@ -97,13 +97,15 @@ impl LocalPut<'_> {
     /// Chooses the error for a conditional PUT whose precondition failed at commit. Returns `Precondition` if another request changed the
     /// object, or the retryable `Moved` if the cache merely relocated it on disk.
     async fn commit_conflict_error(&self) -> ObjectError {
-        // The competing change may share a write with this one, and is not visible until that write ends.
+        // Wait for pending changes first. The conflicting change may be in the same disk write as this PUT, and is invisible until that
+        // write completes.
         if let Err(error) = self.local.storage.wait_for_changes().await {
             return error.into();
         }
         match self.local.check_condition(self.key, self.condition).await {
             Ok(now) if now.stored_ms == self.stored_ms => ObjectError::Moved,
-            // Replaced by the same bytes: the other request was first all the same.
+            // Another request replaced the object first. This PUT fails even though its precondition still holds, as it does if the bytes
+            // are identical.
             Ok(_) => ObjectError::Precondition,
             Err(error) => error,
         }

@@ -1,8 +1,8 @@
 //! The encoding of [`MemberCall`] and [`MemberAnswer`].
 //!
-//! A call is [`CALL_PREFIX`] and its JSON, and the answer is JSON in [parts]. The lists and bytes of replicas take the lane
-//! for the copies of objects instead, so that they delay no other call. There, a call is its JSON alone. The answer is a line of JSON,
-//! which the bytes of an object may follow.
+//! A call is [`CALL_PREFIX`] followed by JSON, and its response is JSON, split into [parts]. Replica lists and replica data use the bulk
+//! transfer connection instead, so that they do not delay other calls. A bulk call has no prefix, and its response is one line of JSON,
+//! optionally followed by an object's bytes.
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ pub(super) async fn call(
     if matches!(call, MemberCall::Holdings(_) | MemberCall::Object(_)) {
         return pull(cluster, member, &call).await;
     }
-    // A refusal of the encoding counts towards the time for the first part.
+    // Each part of the response gets its own timeout. A retry in the previous release's encoding shares the first part's deadline.
     let deadline = &Mutex::new(Instant::now() + timeout);
     let send = |message| async move {
         let left = deadline.lock().saturating_duration_since(Instant::now());
@@ -80,7 +80,7 @@ async fn pull(
         return Err("it cannot be reached".into());
     }
     let mut pull = cluster.pull_unlogged(member, encode(call)?).await.map_err(to_call_error)?;
-    // The line ends with a chunk.
+    // The JSON line always ends at a chunk boundary, so this loop consumes no object data.
     let mut line = Vec::new();
     while !line.ends_with(b"\n") && line.len() < MAX_LINE_BYTES {
         let chunk = pull.next_chunk().await.map_err(to_call_error)?;
@@ -98,7 +98,7 @@ async fn pull(
     if matches!(call, MemberCall::Object(_)) {
         return Ok(MemberAnswer::Object(ReplicaObjectStream((decode(&line)?, rest.boxed()))));
     }
-    // A transfer that is dropped before its end counts as failed.
+    // Drain the stream, because a transfer that is dropped before its end counts as failed.
     rest.count().await;
     decode(&line).map(MemberAnswer::Holdings)
 }

@@ -1,6 +1,7 @@
-//! Answers that do not fit into one message. The member that has made one holds it until the caller has fetched all its parts.
+//! Splits responses that do not fit into one cluster message. The responding member buffers the response until the caller has fetched all
+//! parts.
 //!
-//! Each part begins with the number of the answer and with its whole length, both as eight bytes.
+//! Each part starts with two eight-byte integers: the response's ID (`number`) and its total length.
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The encodings of calls in the previous release, `54d15f4a`, which its members send and expect during a rolling upgrade.
+//! Encodes and decodes calls in the format of the previous release (commit `54d15f4a`), for members that still run it during a rolling
+//! upgrade.
 //!
 //! | call | message | reply |
 //! |---|---|---|
@@ -7,7 +8,8 @@
 //! | the inventory | its JSON | the content of the answer, in [parts] |
 //! | of the proxy | a word, and the JSON of its argument | JSON, DER for the certificate, or nothing |
 //!
-//! Only the inventory has more than one part, so long lists are cut off. The lane for copies has not changed.
+//! Only an inventory reply can span several messages, so long lists in other replies are truncated. Bulk transfers use the same encoding in
+//! both releases.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -130,7 +132,8 @@ pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError
     Some(Ok(MemberCall::Proxy(call)))
 }
 
-/// Encodes `answer` in the previous release's format.
+/// Encodes `answer` in the previous release's format. `is_certificate` marks the answer to a certificate request, which is sent as raw DER.
+/// `long_answers` buffers an inventory that needs several messages.
 pub(super) async fn encode_answer(
     answer: MemberAnswer,
     is_certificate: bool,

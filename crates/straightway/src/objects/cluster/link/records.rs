@@ -26,14 +26,14 @@ pub(super) async fn read(
     storage: &Storage,
     record: &RecordEntry,
 ) -> Result<Vec<u8>, LogError> {
-    // Without the catalogue, in which a later record may have replaced this one.
+    // Try the local copy without consulting the catalogue, where a newer record may have replaced `record`.
     let is_this = |copy: &Object| copy.meta().digest == Some(record.digest);
     let mut copy = storage.open(&record.copy_key).await?.filter(is_this);
     if copy.is_none() {
         let entry =
             object_of_key(&record.copy_key).and_then(|id| cluster.catalogue().by_object(id));
         let entry = entry.ok_or(LogError::NoCopy)?;
-        // It also removes a copy that is left from an earlier cluster.
+        // `local_copy::open` also removes a stale copy left by an earlier cluster.
         copy = local_copy::open(storage, &entry).await?;
         if copy.is_none() {
             if entry.holders.contains(&cluster.id()) {
