@@ -50,7 +50,8 @@ pub enum KeepError {
     /// The node cannot start, because a later release has written its ledger.
     #[error("a later release has written the ledger in the cache; start that release")]
     NewerLedger,
-    /// A member cannot start, because its cache used to hold kept files but now has no ledger, as when a disk is not mounted.
+    /// A member cannot start, because its cache has lost the ledger (the list of kept files) and no other member has sent a copy. A typical
+    /// cause is a disk that is not mounted.
     #[error(
         "the cache is not the one that has kept files for this member, and no other member has sent the ledger. Mount its disk, or start another member first. If all their disks are gone for good, see docs/guides/disks.md#start-empty"
     )]

@@ -33,14 +33,14 @@ pub(crate) struct ArtifactReader {
     pub(super) blobs: BTreeMap<String, (Arc<MirrorSite>, SourceFile)>,
 }
 
-/// A stored response.
+/// Identifies a stored file to read from a mirror's cache.
 pub(super) struct SourceFile {
     /// The path, relative to the mirror's path.
     pub(super) path: String,
     len: Option<u64>,
     /// The body's digest according to the origin.
     digest: Option<Digest>,
-    /// The cache key under which the inventory has found the body.
+    /// The cache key under which the body was found when the stored artifacts were listed.
     key: Option<String>,
 }
 
@@ -145,7 +145,7 @@ impl ArtifactReader {
         let rules = record.kind.rules();
         let is_package = record.kind.shape() == ArtifactShape::Package;
         let mut files = Vec::new();
-        // A model lists its missing files too.
+        // A package's record lists only stored files. A model's record also lists missing files.
         for file in stored.files.iter().filter(|file| file.missing.is_none() || !is_package) {
             let algorithm = rules.algorithm(file.digest.as_ref().map(Digest::algorithm));
             let stated = file.digest.clone().filter(|digest| digest.algorithm() == algorithm);
@@ -186,7 +186,8 @@ impl ArtifactReader {
                     .ask(&request, HolderCall::ReadAny { file: None, skip })
                     .await
                 {
-                    // Its member may be away, and a model can be downloaded without these.
+                    // Ignore the error for a model. The member that stores the page may be unreachable, and clients can download a model
+                    // without its metadata pages.
                     Err(_) if stored.name.kind.is_hub() => None,
                     found => found?,
                 };

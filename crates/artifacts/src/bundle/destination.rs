@@ -14,11 +14,11 @@ use crate::keep::Keeps;
 
 /// Estimated cache space that the metadata of one file takes in addition to the body.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
-/// The free-space safety factor for placing imported files by key hash. If a member cannot hold this multiple of its share, the files that
-/// are not kept are distributed by capacity instead.
+/// Imported files are assigned to members by key hash only if every member has room for this multiple of its share. Otherwise the evictable
+/// files are distributed by capacity.
 const FREE_SPACE_FACTOR: u64 = 2;
 
-/// A response that an import stores.
+/// Where an import stores one response: the mirror, the path within it, and the form of the response.
 #[derive(Debug, Clone)]
 pub(super) struct ImportDestination {
     pub(super) site: Arc<MirrorSite>,
@@ -61,7 +61,8 @@ pub(super) async fn place_bodies(
     mode: ImportMode,
 ) -> Result<(), TransferError> {
     holders.placement = keeps.import_placement(Vec::new()).await;
-    // Requests look for a body without a record only at its owner.
+    // Only check for room if the bodies cannot be reassigned. A blobs-only import writes no artifact records, so requests will look for
+    // each body only on the member that owns its key.
     if holders.placement.is_none() || mode == ImportMode::Blobs {
         return check_room(holders, keeps, bodies, 1).await;
     }
@@ -93,13 +94,13 @@ async fn check_room(
     bodies: &[&ImportDestination],
     times: u64,
 ) -> Result<(), TransferError> {
-    // Each with its longest body, whose route may limit the length.
+    // Sum up the bytes for each member. Also track the member's longest body, because that body's route may limit the object length.
     let mut totals = BTreeMap::new();
     for body in bodies {
         let request = body.request()?;
         for (holder, share) in holders.shares(&request, body.len()) {
             let (total, longest) = totals.entry(holder).or_insert((FileShare::default(), body));
-            // A kept file has its space already.
+            // Do not count a kept file, because its space is already reserved.
             if !is_kept(keeps, &request) {
                 total.bytes =
                     total.bytes.saturating_add(share.bytes).saturating_add(OVERHEAD_BYTES);

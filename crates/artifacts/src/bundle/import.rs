@@ -90,7 +90,7 @@ struct Import {
     bodies: BTreeMap<String, Vec<ImportDestination>>,
 }
 
-/// A bundle whose artifacts are known, and whose files are yet to be stored.
+/// A bundle in the middle of an import: its artifact list has been read, but its files are not stored yet.
 pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<SitedRecord>,
     /// The digest of the bundle, from [`BundleContents::digest`].
@@ -111,14 +111,15 @@ pub(crate) struct OpenBundle<'a> {
 /// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
 type Unfinished = Mutex<Option<String>>;
 
-/// The stream of a bundle.
+/// The incoming bytes of a bundle. `held` buffers the unconsumed rest of the last chunk.
 struct BundleInput<'a> {
     stream: TransferStream<'a>,
     held: Bytes,
 }
 
 impl<'a> OpenBundle<'a> {
-    /// Reads a bundle up to its first file.
+    /// Reads a bundle's metadata, and stops before the first file. With `skips_missing`, a version that needs a missing file from an
+    /// earlier bundle is skipped instead of failing the import.
     pub(crate) async fn read(
         proxy: &Proxy,
         keeps: &Arc<Keeps>,
@@ -136,7 +137,7 @@ impl<'a> OpenBundle<'a> {
             holders: proxy.holders(),
             keeps: keeps.clone(),
             known_keys: HashSet::new(),
-            // Bodies without names open nothing.
+            // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
             is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
             bodies: BTreeMap::new(),
         };
@@ -172,7 +173,7 @@ impl<'a> OpenBundle<'a> {
     ) -> Result<ImportReport, TransferError> {
         let Self { artifacts, import, mode, input, reused, .. } = self;
         let bytes = import.plan(artifacts, *mode).await?;
-        // Before the new files, which could evict the sources.
+        // Copy the reused files first, because storing the new files could evict the cached copies.
         for (blob, source) in &*reused {
             Box::pin(import.reuse(blob, source, unfinished)).await?;
         }
@@ -231,8 +232,8 @@ fn find_sites(
 }
 
 impl Import {
-    /// Records in `known_keys` which of the bundle's cache keys are already in the ledger. Must run before the import leases its files,
-    /// because leasing adds all their keys to the ledger.
+    /// Fills `known_keys` with the bundle's cache keys that the ledger (the list of kept and imported versions) already uses. Call this
+    /// before the import leases its files to protect them from eviction, because a lease adds all their keys to the ledger.
     async fn note_known_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
         for (_, destination, _) in
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
@@ -257,7 +258,7 @@ impl Import {
         for artifact in artifacts {
             for (hex, destination, len) in body_destinations(artifact, mode) {
                 let request = self.request(&destination)?;
-                // Two paths of one key need the same bytes.
+                // Several paths may map to the same cache key and blob. Store such a body only once.
                 if !keys.insert((request.key().to_owned(), hex.clone())) {
                     continue;
                 }
@@ -286,7 +287,8 @@ impl Import {
             }
             let bytes =
                 source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
-            // Wrong or too few bytes mean that the stored file is damaged, not the bundle.
+            // A 400 means that the bytes were wrong or too few. They came from the cache, so report a missing earlier file instead of a
+            // damaged bundle.
             return self.store_blob(blob, bytes, unfinished).await.map_err(|error| {
                 if error.status() == StatusCode::BAD_REQUEST {
                     missing_files_error(files)
@@ -298,8 +300,8 @@ impl Import {
         Ok(())
     }
 
-    /// Verifies a blob, and stores it at each destination that lacks it. The first destination consumes `bytes`, and the others copy from
-    /// the first.
+    /// Verifies a blob, and stores it under each of its cache keys that lacks an intact copy. The first write consumes the `bytes` stream,
+    /// and later writes read the first copy back.
     async fn store_blob(
         &self,
         blob: &BundleBlob,
@@ -339,7 +341,7 @@ impl Import {
             *unfinished.lock() = None;
             first.get_or_insert(request);
         }
-        // A damaged bundle is refused, whatever the node has.
+        // Verify the bytes even if no copy had to be stored, so that a damaged bundle is always rejected.
         let Some(mut bytes) = unread else { return Ok(()) };
         let mut hasher = BodyHasher::new(&[stated], blob.len);
         while let Some(piece) = bytes.try_next().await? {
@@ -353,7 +355,8 @@ impl Import {
         &self,
         artifacts: &[SitedRecord],
     ) -> Result<Vec<ImportDestination>, TransferError> {
-        // Otherwise a branch or a 404 that is still fresh would hide the import, as would another member's copy.
+        // Invalidate the cached branches and 404s of these repositories, including the copies on other members. While fresh, they would
+        // hide the imported files.
         let mut roots = BTreeSet::new();
         for destination in self.bodies.values().flatten() {
             roots.extend(MirrorSite::root_of(&self.request(destination)?));

@@ -26,7 +26,7 @@ pub(super) struct ReuseSource {
     len: u64,
 }
 
-/// The source of each reused blob, by the blob's hexadecimal digest.
+/// Maps the hex digest of each blob that an incremental bundle omits to the location of a stored copy.
 pub(super) type ReuseSources = BTreeMap<String, ReuseSource>;
 
 /// Finds the local mirror to import into: the mirror with the same `path` as at the exporting site, or else the first mirror of this kind.
@@ -54,7 +54,8 @@ pub(super) async fn find_sources(
     artifacts: &[SitedRecord],
     reused: &[ReusedBlob],
 ) -> Result<ReuseSources, TransferError> {
-    // The update's own places come first, so that it can be imported again after the earlier versions were removed.
+    // Try the paths of the bundle's own versions before the paths of earlier versions. The bundle can then be imported again after the
+    // earlier versions have been removed.
     let mut places: BTreeMap<_, _> =
         reused.iter().map(|file| (&file.blob.hex, Vec::new())).collect();
     for (site, record) in artifacts {

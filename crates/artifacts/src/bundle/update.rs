@@ -1,7 +1,8 @@
 //! Decides which versions to skip when importing an update (an incremental bundle). It does no I/O.
 //!
-//! An update lists all versions that the other site has exported, also old ones that this site has removed since. Those must neither block
-//! the import nor come back. But a version that is missing because an earlier bundle never arrived must block it.
+//! An update lists all versions that the other site has exported, including old ones that this site has since removed. A removed version
+//! must not fail the import or be restored by it. However, the import must fail if a version is missing because an earlier bundle never
+//! arrived.
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::{Item, Ledger, MirrorId, Owner, Precondition, RepositoryId};
@@ -12,7 +13,7 @@ use straightway_proxy::transfer::MirrorSite;
 
 use super::reuse::{ReuseSources, SitedRecord, image_name};
 
-/// Information about a version that was already exported in the earlier bundles on which an incremental bundle is based.
+/// What the predecessors of an incremental bundle say about one version. `locks` names the lock files that listed the version.
 #[derive(Default)]
 struct EarlierListing<'a> {
     locks: BTreeSet<&'a String>,
@@ -61,10 +62,11 @@ pub(super) fn skip_removed(
             && record.locks.iter().all(|lock| earlier.locks.contains(lock));
         let is_gone = item.is_none() || lacks_file;
         let is_held = item.is_some_and(Item::is_held);
-        // A version that is still held was lost, and not removed.
+        // If a tag, lock file or bundle still keeps a missing version, the version was lost rather than deliberately removed.
         let was_given_up = has_arrived && !is_held;
         let is_old = if is_tagged(record) {
-            // With no version left, no tag can stay at the wrong one, so even the default tag is not needed.
+            // If the whole repository was removed, even the version with the default tag can be skipped. No version remains, so no tag can
+            // be left pointing to an outdated one.
             let is_name_removed =
                 earlier.has_arrived && lacks_file && ledger.versions(&repository).next().is_none();
             is_name_removed

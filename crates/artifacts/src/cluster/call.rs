@@ -16,7 +16,8 @@ use straightway_proxy::probe::{CacheAnswer, CacheQuestion};
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberCall {
-    /// Asks the member to apply the keeps in the Raft log. Only members that run an earlier release send this call.
+    /// Asks the member to apply the keeps (entries that protect files from eviction) in the Raft log. Only members that run an earlier
+    /// release send this call.
     Follow {
         /// The names of the keeps that the caller waits for. This release ignores the list and catches up on the whole log.
         names: Vec<String>,
@@ -28,7 +29,7 @@ pub enum MemberCall {
         /// The key prefixes to look up. The response has the same order.
         stems: Vec<String>,
     },
-    /// Asks for the kept files that are lost, among the files that the member is responsible for monitoring.
+    /// Asks which eviction-protected files are lost. The member reports only on the files that it is assigned to monitor.
     Losses,
     /// Asks for one page of the member's kept keys that carry a purge tag.
     Tagged {
@@ -52,7 +53,7 @@ pub enum MemberCall {
     },
     /// Asks the member to flush its cache to durable storage.
     Flush,
-    /// Asks for the keeps that lack replicas.
+    /// Asks which keeps (sets of files protected from eviction) have too few replicas.
     Shortages,
     /// Asks which replicas the member has under each of these key prefixes.
     Holdings(Vec<String>),
@@ -98,14 +99,15 @@ impl MemberCall {
 pub enum MemberAnswer {
     /// The member has applied as much of the Raft log as it could.
     Follow {
-        /// An error message if the member's cache has rejected a requested keep. Only earlier releases set this field.
+        /// An error message if the member's cache has refused to protect the requested files from eviction. Only earlier releases set this
+        /// field.
         refusal: Option<String>,
     },
     /// The member's pending response writes have finished, or the wait has timed out.
     Stores,
     /// A summary of the member's stored responses under each requested key prefix.
     Content(Vec<StemContent>),
-    /// For each keep, the lost files among those that the member is responsible for monitoring.
+    /// The lost files, grouped by the keep that protects them from eviction. Covers only the files that the member is assigned to monitor.
     Losses(Vec<KeepLoss>),
     /// One page of the member's kept keys that carry the requested purge tag.
     Tagged {
@@ -155,7 +157,7 @@ impl MemberAnswer {
     }
 }
 
-/// The synchronization state of a member's ledger copy, relative to the cluster's ledger.
+/// Whether a member's copy of the ledger (the list of kept and imported versions) is in sync with the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
@@ -264,8 +266,8 @@ pub struct KeepCapacity {
 /// One member's report about a key prefix: the replicas that it stores, and the byte ranges that it is assigned to store.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StemHolding {
-    /// For each extent (byte range) of the file, whether the member is assigned to store it. Reflects the member's view just before it
-    /// listed `replicas`.
+    /// For each extent (byte range) of the file, whether the member is assigned to store it. The member computes this just before it lists
+    /// `replicas`.
     pub(crate) duties: Vec<bool>,
     /// Whether the member's cache protects these replicas from eviction.
     pub(crate) is_kept: bool,
@@ -298,7 +300,8 @@ impl PassReport {
     }
 }
 
-/// The actual and wanted replica counts of a keep's least replicated file. The worst shortage sorts first.
+/// The actual and wanted replica counts for the least replicated file of a keep (a set of files protected from eviction). The worst
+/// shortage sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplicaShortage {
     /// The number of replicas on reachable voters.
@@ -334,7 +337,7 @@ impl ReplicaShortage {
     }
 }
 
-/// The files that a keep has lost.
+/// A count of the unavailable files of one keep (a set of files protected from eviction).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeepLoss {
     /// The name of the keep.

@@ -38,7 +38,8 @@ pub trait ClusterLink: Debug + Send + Sync {
     /// Returns the IDs of `[current voters, outgoing voters]`. Outgoing voters exist during a Raft membership change (joint consensus).
     fn voter_sets(&self) -> [Vec<u64>; 2];
 
-    /// Whether `member` is a voter or has joined to become one. Other members may be removed from the cluster automatically.
+    /// Whether `member` is permanent: it is a voter or has joined to become one. Any other member may be removed from the cluster
+    /// automatically.
     fn is_lasting(&self, member: u64) -> bool;
 
     /// Returns the member responsible for `key`: the reachable member with the highest hash rank. Returns `None` if that is the local
@@ -72,8 +73,8 @@ pub trait ClusterLink: Debug + Send + Sync {
         purge: Option<&'a Purge>,
     ) -> BoxFuture<'a, Result<u64, ClusterError>>;
 
-    /// Lists the legacy keep records in the applied part of the Raft log, possibly including expired ones. Earlier Straightway releases
-    /// stored keeps this way, before the ledger existed.
+    /// Lists the legacy keep records in the applied part of the Raft log, possibly including expired ones. Earlier Straightway releases,
+    /// which have no ledger, use these records to protect files from eviction.
     fn records(&self) -> Vec<RecordEntry>;
 
     /// Reads the body of a record listed by [`Self::records`].
@@ -114,7 +115,7 @@ pub trait ClusterLink: Debug + Send + Sync {
     ) -> BoxFuture<'_, Result<MemberAnswer, CallError>>;
 }
 
-/// The replication settings for kept files: `--copies` and `--repair-after`.
+/// The replication settings for kept (eviction-protected) files, from `--copies` and `--repair-after`.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplicationSettings {
     /// The target number of replicas of each kept file.
@@ -132,7 +133,8 @@ pub enum KeeperChoice {
     LastingFirst,
 }
 
-/// The metadata of one version of a legacy keep record in the Raft log. The record's body is stored in the members' caches.
+/// The Raft log's metadata for one version of a legacy keep record, with which earlier releases protect files from eviction. The record's
+/// body is stored in the members' caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordEntry {
     /// The name of the record.
@@ -164,7 +166,7 @@ pub struct NewLogRecord {
     pub expires_ms: Option<u64>,
 }
 
-/// Why a record was not read or written.
+/// An error from reading or writing a record in the cluster's Raft log.
 #[derive(Debug, Error)]
 pub enum LogError {
     /// This member's cache has failed.

@@ -6,8 +6,8 @@
 //! | `call.rs` | [`MemberCall`] and [`MemberAnswer`]: all that one member asks of another |
 //! | `majority.rs` | notices that this member cannot reach a majority |
 //!
-//! The program implements the link with Raft and QUIC, and the simulator in `tests/site` with a list and a seed. In the other direction,
-//! both deliver the log's entries and the members' calls to a [`LocalMember`](crate::LocalMember).
+//! The binary implements `ClusterLink` with Raft and QUIC, and the seeded simulator in `tests/site` implements it with an in-memory log.
+//! Both deliver incoming log entries and calls to a [`LocalMember`](crate::LocalMember).
 mod call;
 mod link;
 mod majority;

@@ -19,7 +19,7 @@ use crate::inventory::Artifact;
 const README: &str = "README.md";
 /// Maximum size of a model description or `README.md` that is read.
 const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
-/// Maximum number of stored descriptions, files or branches that one lookup tries.
+/// Maximum number of stored descriptions, files or branches to try when reading a model's card or checking whether the model is public.
 const MAX_TRIES: usize = 4;
 /// Maximum length of a field value in characters. Longer values are truncated.
 const MAX_FIELD_CHARS: usize = 200;
@@ -49,7 +49,7 @@ impl ModelCard {
             let holders = proxy.holders();
             let reader = ArtifactReader::new(proxy, &operator);
             if !is_admin && !is_public(&holders, &site, model).await {
-                // Any client may read the description of a gated model.
+                // Try the description even though the files are not public, because any client may read the description of a gated model.
                 let card = card_from_descriptions(&holders, &site, model, false).await;
                 if !has_public_readme(&holders, &site, model).await {
                     return card;
@@ -77,7 +77,7 @@ impl ModelCard {
             )
         };
         let license = stated("/cardData/license").or_else(|| tagged("license:"));
-        // The hub calls each licence that it does not know `other`.
+        // The hub reports a licence that it does not recognize as `other`. Prefer `license_name` in that case.
         let is_unknown = license.as_deref().is_none_or(|name| name == "other");
         let task = ["/pipeline_tag", "/cardData/pipeline_tag", "/cardData/task_categories"];
         Self {
@@ -183,7 +183,7 @@ fn is_description(path: &str, repository: &str) -> bool {
     rest.is_some_and(|rest| !rest.starts_with('/') || rest.starts_with("/revision/"))
 }
 
-/// The strings of a field, which may have one string or a list.
+/// Returns the strings in a JSON field, which may be a single string or an array.
 fn field_strings(value: Option<&Value>) -> impl Iterator<Item = &str> {
     let items = value.and_then(Value::as_array).into_iter().flatten();
     items.chain(value).filter_map(Value::as_str)

@@ -1,6 +1,6 @@
-//! Background maintenance of the ledger: expires holds and leases, records mirror addresses, creates missing records for kept versions, and
-//! forgets fully evicted versions. In a cluster, one member does this work. In addition, each member frees the blobs that an `rm` had to
-//! leave behind.
+//! Background maintenance of the ledger, the list of kept and imported versions. It ends expired eviction protection, records mirror
+//! addresses, creates missing file lists for kept versions, and forgets fully evicted versions. In a cluster, one member does this work. In
+//! addition, each member frees the blobs that an `rm` left behind because a member was unreachable.
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const TIDY_INTERVAL: Duration = Duration::from_hours(1);
 const CHORE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a member checks whether all members are reachable, which is required to free the blobs of removed artifacts.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the node checks for expired keeps and expired file leases.
+/// How often the node checks for expired keeps and leases, both of which protect files from eviction.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Artifacts {
@@ -69,7 +69,7 @@ impl Artifacts {
             if watch.due(&ledger.read(), now_ms(), started.elapsed()).is_empty() {
                 continue;
             }
-            // This member's clock may be the only one that is ahead.
+            // Check again against the median of the members' clocks, so that one fast clock cannot expire entries early.
             let clocks = ledger.member_clocks_ms().await;
             let time_ms =
                 clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or_default();
@@ -175,8 +175,8 @@ impl Artifacts {
         }
     }
 
-    /// Creates the missing records (file lists and metadata) of kept versions. A record is missing if the files were stored after the keep
-    /// was made, or if a release without records made the keep.
+    /// Creates the missing records (file lists and metadata) of kept versions. A record is missing if the version was kept before its files
+    /// were stored, or was kept by an earlier release that wrote no records.
     async fn record_keeps(&self) -> Result<(), KeepError> {
         let ledger = &self.ledger;
         let has_records = |name: &ArtifactName| {

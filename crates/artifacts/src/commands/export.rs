@@ -39,8 +39,8 @@ pub struct ExportRequest {
     /// The packages to export, as read from lock files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<LockedPackage>,
-    /// Whether to allow an incomplete export. If set, partly stored artifacts are exported as they are, and artifacts that are not kept are
-    /// exported even while a member is unreachable.
+    /// Whether to allow an incomplete export. If set, partly stored artifacts are exported as they are. Artifacts that are not kept are
+    /// exported even while a member that may store parts of them is unreachable.
     #[serde(default)]
     pub partial: bool,
     /// Whether to also export the repositories that the selected models depend on. Omitted from the JSON if false, because older nodes
@@ -100,7 +100,8 @@ impl Artifacts {
                 Box::pin(needed::follow_dependencies(self, &reader, &request, &mut choice)).await?;
             let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
             kept::add_locks(&self.ledger.read(), &mut sources);
-            // An import skips the old commits of a branch anyway, and needs the other models that were named.
+            // The digests of earlier bundles let the importing site skip versions that it has removed. Omit them when exporting only models
+            // by name: the site skips a branch's old commits anyway, and must not skip the other requested models.
             let names_bundles =
                 request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());
             let since = force_requested_content(request.since, &request.locked, names_bundles);
@@ -150,7 +151,7 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
     if is_for_all {
         let ledger = artifacts.keeps.ledger.read();
         choice.warnings.extend(kept::unexportable_warning(&ledger));
-        // Also the kinds without a route, whose keeps must not be left out silently.
+        // Include the mirror kinds that have no route, so that their kept versions are not left out silently.
         let kinds =
             RecordKind::ALL.iter().filter_map(|kind| straightway_mirrors::named(kind.name()));
         names.extend(kinds.map(ArtifactName::all).map(|name| (name.to_string(), name)));
@@ -275,7 +276,7 @@ async fn choose_locked(
         return Err(member_away_error(member, false));
     }
     choice.missing_members.extend(missing_members.iter().map(|member| member.id));
-    // A name takes all files of a version.
+    // If a version was also selected by name, all its files are already included. Only add its lock files.
     let key = |artifact: &Artifact| {
         (artifact.route.name().to_string(), artifact.versioned_name().to_string())
     };

@@ -1,4 +1,5 @@
-//! `import`: leases the files of a bundle, stores them, and commits its versions, tags and holds together.
+//! The `import` command. It registers a bundle's files in the ledger, stores them, and then commits the versions, tags and eviction
+//! protection in one ledger change.
 use std::collections::{BTreeSet, HashSet};
 
 use futures_util::future::BoxFuture;
@@ -38,7 +39,7 @@ pub struct ImportRequest<'a> {
 }
 
 impl Artifacts {
-    /// Imports a bundle. Returns a report of the stored content, and the created keeps.
+    /// Imports a bundle. Returns a report of the stored content, and the keeps that were created to protect it from eviction.
     ///
     /// # Errors
     /// [`KeepError::NoRoom`] if there is no room to keep the files. The bundle may still have been imported without keeps, which the
@@ -223,8 +224,8 @@ fn lock_holds(
     owners.filter(|owner| !holds_longer(owner)).map(addition).collect()
 }
 
-/// Builds the hold (ledger entry) that keeps an imported version. Uses the same names as `warm --keep`, so that `warm --keep 0` releases
-/// the hold.
+/// Builds the hold, the ledger entry that protects an imported version from eviction. The hold is named as `warm --keep` would name it, so
+/// that `warm --keep 0` can release it.
 fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
     let tag = record
         .tags

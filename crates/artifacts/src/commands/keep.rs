@@ -1,4 +1,4 @@
-//! Handles `POST /api/keeps`, which is also the last step of `warm --keep`.
+//! Handles `POST /api/keeps`, which protects files from eviction. This request is also the last step of `warm --keep`.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ use crate::ledger::{Requester, run_detached};
 use crate::service::Artifacts;
 
 impl Artifacts {
-    /// Atomically creates all keeps in `request`, together with records for the versions that are stored. On return, the keeps survive a
-    /// crash, and their stored files have a majority of their replicas. `token` is the operator's token, which other members require for
-    /// private paths.
+    /// Atomically creates all keeps in `request`, which protect files from eviction, and records the file lists of the stored versions. On
+    /// return, the keeps survive a crash, and a majority of each stored file's replicas exists. `token` is the operator's token, which
+    /// other members require for private paths.
     ///
     /// # Errors
     /// [`KeepError::Invalid`], [`KeepError::NoRoom`], or a failure after which the request may still take effect, as a whole.
@@ -70,7 +70,8 @@ impl Artifacts {
         let wanted: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
         let mut resolved = resolve(Some(&self.keeps), &self.keeps.routes(), &wanted).await;
         for (hold, paths) in holds.iter().zip(&mut resolved) {
-            // Its record leads from a branch to the commit, so nothing need be stored under the branch's paths.
+            // Drop an imported model's branch paths that have no stored response. They need none, because the model's record resolves the
+            // branch to its commit.
             if lease.is_some() && is_imported_model(&self.ledger.read(), &hold.name) {
                 paths.files.retain(|_, file| file.role != FileRole::Shared || file.stored.name);
             }
@@ -86,7 +87,8 @@ impl Artifacts {
         let has_fetched = lease.is_some();
         let mut lease = match lease {
             Some(id) => self.keeps.resume_lease(requester, LeaseId(id)),
-            // The files follow when they are checked, so that the check covers the time since they were read.
+            // Begin with an empty lease. The files are added when their presence is checked, so that the check also catches a file that was
+            // lost after the lookup above.
             None => self.keeps.begin_lease(requester, LeasePhase::Storing, Vec::new()).await?,
         };
         let operator = BundleOperator { host, route: None, token };
@@ -151,8 +153,8 @@ impl Artifacts {
         (additions, with_bodies)
     }
 
-    /// Finishes a command that adds files: ensures that the files are stored and replicated, and commits `additions` to the ledger. Returns
-    /// the created keeps.
+    /// Finishes a command that adds files: ensures that the files are stored and replicated, and commits `additions` to the ledger.
+    /// `with_bodies` has the keys of the files whose bodies must be in the cache. Returns the created keeps.
     pub(super) async fn commit_with_lease(
         &self,
         lease: &mut CommandLease,
@@ -217,8 +219,8 @@ fn is_imported_model(ledger: &Ledger, name: &str) -> bool {
         })
 }
 
-/// Builds the hold (ledger entry) for a requested keep. Redacts the names, because they are listed and logged, and a path may contain a URL
-/// signature.
+/// Builds the hold, the ledger entry that protects the requested files from eviction. The names are redacted because they appear in
+/// listings and logs, and a name may be a signed URL.
 fn hold_of(keep: &WantedKeep) -> NewHold {
     let name = redacted(&keep.name);
     let typed_name = keep.typed_name.as_deref().map(redacted).filter(|typed| *typed != name);
@@ -230,8 +232,8 @@ fn hold_of(keep: &WantedKeep) -> NewHold {
     }
 }
 
-/// Returns the ledger ID of the version `name` at the mirror that serves `paths`. Returns `None` if `name` is not an artifact version at
-/// such a mirror.
+/// Returns the ledger ID of the version `name` at the mirror that serves `paths`, and records that mirror's address in `additions`. Returns
+/// `None` if `name` is not an artifact version at such a mirror.
 fn version_of(
     additions: &mut LedgerAdditions,
     name: &str,

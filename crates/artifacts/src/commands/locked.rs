@@ -1,4 +1,4 @@
-//! Finds the stored files of the packages of a lock file, for an export.
+//! Finds the stored files to export for the packages listed in a lock file.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use straightway_mirrors::record::ArtifactRecord;
@@ -17,7 +17,8 @@ pub(super) fn select<'a>(
     stored: &[Artifact],
 ) -> (Vec<Artifact>, Vec<(&'a LockedPackage, String)>) {
     let mut by_name = HashMap::<_, Vec<_>>::new();
-    // A client with a lock file needs no page, and the other site makes one from the record.
+    // Accept a version that has a record but no index page. A client with a lock file needs no index page, and the importing site generates
+    // one from the record.
     let is_described = |artifact: &Artifact| artifact.is_listed || !artifact.records.is_empty();
     for (at, artifact) in stored.iter().enumerate().filter(|(_, artifact)| is_described(artifact)) {
         let version = artifact.revision.as_deref().unwrap_or_default();
@@ -34,7 +35,7 @@ pub(super) fn select<'a>(
         let found = found.map_or(&[][..], Vec::as_slice);
         let mut fault = Some("is not stored".to_owned());
         for version in package.versions_among(found.iter().map(|(version, _)| *version)) {
-            // Several mirrors may have it, and the node does not know which one the clients ask.
+            // Export the version from every mirror that has it, because the node does not know which mirror the clients use.
             for (_, at) in found.iter().filter(|(stored_version, _)| *stored_version == version) {
                 match needed_file_indices(package, &stored[*at]) {
                     Ok(files) => {

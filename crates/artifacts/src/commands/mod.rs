@@ -1,5 +1,5 @@
-//! The operator's multi-step commands, on a node or cluster. Apart from leasing its files, each command makes at most one ledger change.
-//! The binary only parses the arguments and checks permissions.
+//! The operator's multi-step commands, on a node or cluster. Each command makes at most one ledger change, apart from the lease that
+//! protects its files while it runs. The binary only parses the arguments and checks permissions.
 //!
 //! | file | command |
 //! |---|---|

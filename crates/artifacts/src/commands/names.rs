@@ -1,4 +1,4 @@
-//! Reads the names that commands take, and finds their artifacts.
+//! Parses the artifact names given to commands, and finds the matching stored artifacts.
 use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
@@ -15,8 +15,8 @@ const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..40;
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
 impl Artifacts {
-    /// Parses `typed` as an artifact name, or as a name prefix if `is_beginning` is set. Returns `None` if `typed` is an ordinary object
-    /// key, that is, if it does not start with the kind of a configured mirror, such as `npm:`.
+    /// Parses the user's input `typed` as an artifact name, or as a name prefix if `is_beginning` is set. An artifact name starts with the
+    /// kind of a configured mirror, such as `npm:`. Any other input is an ordinary object key, and yields `None`.
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
@@ -131,7 +131,8 @@ impl Artifacts {
         if beginning.version.is_none() && found.iter().any(is_preferred) {
             found.retain(is_preferred);
         }
-        // A member that is away may have that repository.
+        // Fall back to prefix matching only if all members responded, because an unreachable member may have a repository with the exact
+        // name.
         if found.is_empty() && missing.is_empty() && beginning.is_beginning {
             (found, missing) = self.find(&beginning).await?;
         }

@@ -98,7 +98,8 @@ impl Artifacts {
             });
             return purging.await.map_err(|_| KeepError::STOPPING)?;
         }
-        // With the ledger, a member whose cache is restored notices the purges that it has missed. A plain proxy does without that cost.
+        // Purges normally go through the ledger, so that a member whose cache is restored notices the purges that it missed. A plain proxy,
+        // which has no other use for the ledger, skips that cost.
         let is_unused = || {
             ledger.read().number() == 0
                 && !ledger.protects_any()
@@ -133,8 +134,8 @@ impl Artifacts {
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 
-    /// Purges on a standalone node. Holds the ledger lock until the cache is purged, so that no concurrent command starts to rely on a file
-    /// that is about to be removed. Not cancel-safe.
+    /// Runs a purge on a standalone node. `forms` is applied to the cache, and `purges` and `tagged_keys` to the ledger. Holds the ledger
+    /// lock until the cache is purged, so that no concurrent command starts to rely on a file that is about to be removed. Not cancel-safe.
     async fn purge_standalone(
         &self,
         forms: Vec<Purge>,
@@ -149,7 +150,7 @@ impl Artifacts {
             drop(frozen);
             let is_for_history = stamp.note.as_ref().is_some_and(|note| note.target.is_some());
             if is_for_history && (purged.objects > 0 || !purged.complete) {
-                // The purge is in force already, so it does not fail with this.
+                // Only log a failure to write the history, because the purge has already taken effect.
                 Box::pin(copy.record_purge(stamp)).await.unwrap_or_else(|error| {
                     tracing::warn!(%error, "purges are missing from the history until it can be written; check the cache's disk");
                 });
@@ -162,7 +163,7 @@ impl Artifacts {
             tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
         };
         let mut turn = copy.write_turn().await;
-        // An error does not keep the responses from being hidden.
+        // Purge the cache even if this ledger write fails, so that the responses are no longer served.
         let written = turn.write(Change { stamp, action: Action::Commit(None, command) }).await;
         let purged = self.purge_each(&forms).await;
         match &written {
@@ -209,13 +210,14 @@ impl Artifacts {
             }
             None => self.keeps.storage().purge(what.clone()).await.map_err(KeepError::from),
         };
-        // Also after an error, because the cache hides the objects then.
+        // Notify the proxy even after an error, because the cache hides the objects even if the purge fails.
         let variants = match proxy {
             Some(proxy) => proxy.after_purge(what, has_variants && purged.is_ok()).await,
             None => 0,
         };
         let mut purged = purged?;
-        // A key leads either to one response or to variants. Those of a cluster are counted elsewhere.
+        // A key has either one response or several variants, so take the larger count instead of the sum. A cluster's responses are counted
+        // elsewhere.
         if self.keeps.cluster().is_none() {
             purged.objects = purged.objects.max(variants);
         }
@@ -246,7 +248,7 @@ impl Artifacts {
         };
         let spellings = |typed: String| routes.identities(&typed).into_iter().chain([typed]);
         let forms = |key: String| {
-            // A file whose links are signed is stored without the signature.
+            // A file behind a signed URL is stored under `URL#link-...`, without the signature in the query. Purge that key too.
             let linked = key.split_once('?').map(|(url, _)| format!("{url}#link-"));
             let others = routes.may_have_forms(&key).then(|| [Some(format!("{key}#")), linked]);
             let others = others.into_iter().flatten().flatten().map(Purge::Prefix);

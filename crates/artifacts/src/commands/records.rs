@@ -1,4 +1,4 @@
-//! Makes the records of stored versions, as additions to the ledger.
+//! Builds the records (file lists and metadata) of stored versions, and collects them for a commit to the ledger.
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ pub(crate) struct LedgerAdditions {
 }
 
 impl Artifacts {
-    /// Handles `POST /api/choices`. Marks the files of these models that are neither stored nor kept as deliberately omitted, so that the
-    /// models count as complete.
+    /// Handles `POST /api/choices`. For each model in `names`, marks the files that are neither stored nor kept as deliberately omitted, so
+    /// that the model counts as complete.
     ///
     /// # Errors
     /// A cache cannot be read, or the ledger cannot take a change now.
@@ -273,7 +273,8 @@ pub(super) fn paths_of(
         bytes: Some(file.size),
         ..at(record.path_of(file))
     });
-    // The command stores nothing there, but a service's 404 for a kept path counts as an outage.
+    // Include the tags' paths, although the command stores nothing under them. Once a path is kept, a 404 from the origin for that path is
+    // treated as an outage.
     let pointers = record
         .tags
         .iter()

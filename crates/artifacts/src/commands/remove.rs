@@ -33,8 +33,8 @@ pub struct ArtifactRemoval {
     /// The unreachable members that will not apply the removal automatically when they rejoin. The operator must repeat the command once
     /// they are back.
     pub missing_members: Vec<MissingMember>,
-    /// Whether a running command still uses some of the files. Those files are removed when the command ends, unless the command keeps
-    /// them.
+    /// Whether another running command still uses some of the files. Those files are removed when that command ends, unless it has
+    /// protected them from eviction by then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_leased: bool,
     /// Whether some files may remain reachable by commit or digest, because only an unreachable member knows that they belong to the
@@ -72,7 +72,7 @@ impl Artifacts {
             let (mut plan, mut missing_members) = self
                 .with_inventory(move |inventory| inventory.plan_removal(&selected, is_soft))
                 .await?;
-            // A member that is away may have other names for the blobs.
+            // Defer freeing the blobs while a member is unreachable, because that member may store other URLs that refer to them.
             let unnamed_blobs = if missing_members.is_empty() {
                 BTreeSet::new()
             } else {
@@ -93,7 +93,8 @@ impl Artifacts {
                 Removal { as_of, ..removal_of(&ledger.read(), name, &plan) }
             };
             let kept = KeptNames::from_removal(&ledger.read(), &removal);
-            // A keep whose files have never arrived still claims their space.
+            // If nothing is cached, report the names from the ledger. A keep whose files never arrived still reserves their space, so it
+            // must be removable.
             let removed =
                 if has_found { removed_names(&plan) } else { item_names(&ledger.read(), &removal) };
             let has_items =
@@ -237,10 +238,12 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
     with_discards(removal, ledger, plan)
 }
 
-/// Fills in from `plan` which cached responses `removal` deletes (`discards`), and which it must leave (`spared_stems`).
+/// Completes `removal` from `plan`: sets the cached responses to delete (`discards`) and the key prefixes to leave in place
+/// (`spared_stems`).
 pub(super) fn with_discards(mut removal: Removal, ledger: &Ledger, plan: &RemovalPlan) -> Removal {
     let discard = |what: &Purge| match what {
-        // Another version may have the path of a branch or tag, but its response leads to this one.
+        // Purge a branch's or tag's key even if another version also lists that path, because the cached response points to the removed
+        // version.
         Purge::Key(key) if plan.pointers.contains(key) => {
             Some(Discard::Purge(ledger::Purge::Key(key.as_str().into())))
         }

@@ -103,7 +103,7 @@ impl Verification {
         Box::pin(async move {
             self.check(self.due_stems(&self.chosen), progress).await;
             Box::pin(self.repair()).await;
-            // A mended list may name further files.
+            // List the versions again, because a repaired file list may reveal more files to check.
             let (mut present, mut missing_members) = self.list().await?;
             let due = self.due_stems(&present);
             if !due.is_empty() {
@@ -198,8 +198,8 @@ impl Verification {
         }
     }
 
-    /// Downloads the artifact's damaged files again, except kept files, which are repaired separately. Skips missing files, because clients
-    /// may never have requested them.
+    /// Downloads the artifact's damaged files again. Skips kept files, which are repaired separately, and missing files, which clients may
+    /// never have requested.
     async fn refetch_unkept(&self, artifact: &Artifact) {
         let Some(proxy) = self.artifacts.keeps.proxy() else { return };
         let files = artifact.files.iter().filter_map(|file| Some((file.stem()?, &file.path)));
@@ -236,7 +236,7 @@ impl Verification {
     }
 
     /// Builds the report for one version from its state `before` and `after` the checks. `after` is `None` if nothing of the version is
-    /// left.
+    /// left. `lacks_member` says that a cluster member did not respond.
     fn judge(
         &self,
         before: &Artifact,
@@ -293,7 +293,8 @@ impl Verification {
         let earlier: HashMap<_, _> = before.files.iter().map(|file| (&file.name, file)).collect();
         let present = after.map(|after| &after.files[..]).unwrap_or_default();
         let listed: HashSet<_> = present.iter().map(|file| &file.name).collect();
-        // The file of a package that is not kept leaves no trace.
+        // Include the files that are no longer listed. If a package is not kept, a dropped file vanishes from its listing instead of
+        // showing as missing.
         let vanished = before.files.iter().filter(|file| !listed.contains(&file.name));
         let must_be_complete = self.must_be_complete(before);
         let was_stored = |file: &ArtifactFile| {
@@ -323,7 +324,8 @@ impl Verification {
     }
 }
 
-/// Adds `found` to `versions`. An image is listed once per tag but added only once, and an incomplete listing takes precedence.
+/// Adds `found` to `versions`. `found` has one entry per tag of an image, but only one entry per version is added. An incomplete entry wins
+/// over a complete one.
 fn add_versions(versions: &mut Versions, found: Vec<Artifact>) {
     for artifact in found {
         let id = (artifact.versioned_name().to_string(), artifact.route.name().clone());

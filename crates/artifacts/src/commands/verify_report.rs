@@ -30,7 +30,7 @@ pub struct VerifiedArtifact {
     pub files: Vec<VerifiedFile>,
 }
 
-/// One file of a version.
+/// The result of `verify` for one file.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct VerifiedFile {
     /// The file's path in the repository, or the digest of an image layer.

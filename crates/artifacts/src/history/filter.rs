@@ -20,14 +20,14 @@ pub(super) enum HistoryFilter {
 
 impl HistoryFilter {
     /// Parses the argument of `history`. A name is treated as a prefix only if no entry has exactly that repository, so `org/model` does
-    /// not match `org/model-large`.
+    /// not match `org/model-large`. With `is_exact`, a complete name is never treated as a prefix.
     pub(super) fn parse(
         typed: &str,
         is_exact: bool,
         entries: &[HistoryEntry],
         routes: &Routes,
     ) -> Result<Self, NameError> {
-        // With its algorithm, a digest would have to be whole.
+        // Strip `sha256:` to allow an abbreviated digest. The name parser requires a full digest after that prefix.
         let short = typed.replace("@sha256:", "@");
         let beginning = match ArtifactName::beginning(&short) {
             Err(NameError::NoKind) => {

@@ -1,4 +1,4 @@
-//! `history`: the entries of the ledger's history that concern a name.
+//! The `history` command, which lists the recorded ledger changes that match an artifact name or search text.
 mod filter;
 
 use futures_util::future::BoxFuture;
@@ -35,8 +35,8 @@ pub struct ChangeList {
     pub changes: Vec<ListedChange>,
     /// The number of matching changes before the request's `limit` was applied.
     pub total: usize,
-    /// The latest purge whose key prefix is broad enough to cover the requested name, among the purges not listed as matching. Such a purge
-    /// may or may not have removed cached files of the artifact.
+    /// The latest prefix purge that covers the requested name but is too broad to be listed in `changes`. It may or may not have removed
+    /// cached files of the artifact.
     pub wider_purge: Option<ListedChange>,
     /// The time of the newest entry that was trimmed from the history, in milliseconds since the Unix epoch. The history is incomplete up
     /// to this time.
@@ -103,7 +103,7 @@ fn select(
     request: &HistoryRequest,
     routes: &Routes,
 ) -> Result<(Vec<ListedChange>, Option<ListedChange>), KeepError> {
-    // This comes first, because a search would give away what it matches.
+    // Redact before filtering. Otherwise a user could discover hidden text by seeing which searches match.
     let entries = if request.shows_clients {
         entries
     } else {

@@ -1,5 +1,5 @@
-//! Finds the former names of renamed models. The node follows a hub's redirect, so the description cached under the former name contains
-//! the new `id`.
+//! Finds the former names of renamed models. A hub redirects a former name to the current one, and the node follows the redirect. The
+//! description cached under the former name therefore has the current name in its `id` field.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::Deserialize;
@@ -44,7 +44,8 @@ impl AliasSearch {
         let mut inventory = inventory;
         inventory.prefixes = &self.prefixes;
         let mut repositories = inventory.repositories(&self.scope)?;
-        // A common commit makes it likely, but a fork has that too.
+        // Check the repositories that share a commit with the models first. A shared commit suggests a rename, but does not prove one,
+        // because a fork shares commits too.
         repositories.sort_by_cached_key(|repository| {
             !repository
                 .subjects()

@@ -17,7 +17,8 @@ const MIN_COMMIT_DIGITS: usize = 7;
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Artifact {
-    /// The artifact's name. Only an image's name has a version: its tag, or else its digest.
+    /// The artifact's name. For an image, it includes the tag, or the digest if there is no tag. For a model or package, it includes no
+    /// version.
     pub name: ArtifactName,
     /// The mirror that has the artifact.
     pub route: Arc<Route>,
@@ -25,14 +26,14 @@ pub struct Artifact {
     pub revision: Option<String>,
     /// The branches and tags that point to this version.
     pub pointers: Vec<String>,
-    /// The branches and tags that fall back to this version while the origin is unavailable, because their current version is not fully
-    /// stored.
+    /// The branches and tags for which this version is served while the origin is unavailable. Each of them points to another version,
+    /// which is not fully stored.
     pub fallback_for: Vec<String>,
     /// The signatures and OCI referrers of an image. Fully stored attachments are also included in `files` and `documents`.
     pub attachments: Vec<Attachment>,
     /// Whether this is a signature or OCI referrer of another image. Such an artifact is listed only when requested by tag or digest.
     pub(super) is_attached: bool,
-    /// The ledger's records of this version, one per package index.
+    /// The records (file lists and metadata) that the ledger has for this version. A package has one record per index that lists it.
     pub(crate) records: Vec<ArtifactRecord>,
     /// The former names of a renamed model. Filled in only during an export.
     pub(crate) aliases: Vec<String>,
@@ -55,10 +56,11 @@ pub struct Artifact {
     pub(crate) stored_ms: Option<u64>,
     /// Statistics on how clients have pulled this version.
     pub pulls: PullCount,
-    /// The cache keys that this version uses, other than blobs: name entries (URL-to-file mappings), documents, and bodies keyed by URL.
-    /// Includes keys shared with other versions.
+    /// The cache keys of this version's URL-to-file mappings, metadata documents and URL-keyed bodies, including keys shared with other
+    /// versions. Bodies keyed by digest are not listed.
     pub(super) keys: Vec<String>,
-    /// The kept URLs of this version that no reachable cache has a response for. An unreachable member or disk may still have them.
+    /// This version's eviction-protected URLs whose responses are in no reachable cache. An unreachable member or disk may still have the
+    /// responses.
     pub(super) absent: Vec<StoredKey>,
     /// The cache keys of the blobs that are kept for this version.
     pub(super) kept_blobs: Vec<String>,
@@ -124,7 +126,7 @@ pub enum MissingReason {
     Evicted,
     /// The file exceeds the cache's maximum object size.
     TooLarge,
-    /// The file is kept, but was damaged or is on an unreachable disk or member.
+    /// The file is protected from eviction, but was damaged or is on an unreachable disk or member.
     Lost,
     /// `--include` or `--exclude` has left the file out, so its artifact is complete without it.
     NotChosen,

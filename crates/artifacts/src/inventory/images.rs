@@ -1,4 +1,4 @@
-//! The versions of an image: one for each tag, and one for each other manifest that no index refers to.
+//! Derives the stored versions of a container image: one per tag, and one per untagged manifest that is not part of a multi-platform index.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use data_encoding::HEXLOWER;
@@ -63,7 +63,8 @@ pub(super) async fn list_versions(
     keys.tags.extend(recorded.filter(|(_, digest)| keys.manifests.contains_key(digest)));
     let parsed = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
     let parts = parsed.flat_map(|index| index.manifests.iter().flatten()).map(|part| &part.digest);
-    // The index of a kept image may be lost.
+    // If a kept image has lost its index, take its platform manifests from the kept paths, so that they are not listed as separate untagged
+    // images.
     let headless =
         repository.keeps.iter().filter(|keep| !keys.manifests.contains_key(&keep.version));
     let of_keeps =
@@ -96,12 +97,12 @@ impl ImageKeys<'_> {
             batch.probe(keys.iter().map(|(_, key)| Probe::Document(key.key.clone()))).await;
         let mut found: Vec<_> =
             keys.into_iter().zip(findings).filter(|(_, probed)| probed.is_found).collect();
-        // The newest word on a tag counts.
+        // Process the oldest response first, so that the newest response for each tag wins.
         found.sort_by_key(|(_, probed)| probed.stored_ms());
         let answered: BTreeSet<_> = found.iter().map(|((reference, _), _)| *reference).collect();
         for ((reference, key), probed) in found {
             let content = FileContent::from_probe(&probed);
-            // A registry that states no digest has its manifests stored beside their names.
+            // If the registry sent no digest, the manifest is stored under its URL. Compute the digest from its text.
             let of_text =
                 || Some(format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(probed.text()?))));
             let Some(digest) = content.digest.as_ref().map(ToString::to_string).or_else(of_text)
@@ -112,7 +113,7 @@ impl ImageKeys<'_> {
             if !reference.contains(':') {
                 self.sent_ms.insert(reference.clone(), probed.sent_ms());
                 self.tags.insert(reference.clone(), digest.clone());
-                // A signature is only ever asked for by its tag.
+                // Signatures need no digest URL, because clients request them only by tag.
                 let is_image = subject_of_tag(reference).is_none();
                 if is_image && content.digest.is_some() && !answered.contains(&digest) {
                     self.unreachable.insert(digest.clone());
@@ -183,7 +184,8 @@ impl ImageKeys<'_> {
                 artifact.is_listed = false;
                 continue;
             };
-            // containerd also reads the configurations of other platforms.
+            // Include a stored configuration even if its platform was not pulled, because containerd also reads the configurations of other
+            // platforms.
             let config =
                 manifest.config.iter().filter(|blob| self.blobs.contains_key(&blob.digest));
             let blobs = manifest
@@ -209,9 +211,9 @@ impl ImageKeys<'_> {
         (artifact, seen.into_iter().cloned().collect())
     }
 
-    /// Selects the entries of a multi-platform image index whose layers were pulled or are in `recorded`. A stored manifest alone is not
-    /// enough, because clients also fetch manifests just to inspect them. If no platform qualifies, returns all entries with a stored
-    /// manifest.
+    /// Selects the platforms of an image index whose layers were pulled or are in `recorded`, the digests that the ledger lists for the
+    /// image. A stored manifest alone is not enough, because clients also fetch manifests just to inspect them. If no platform qualifies,
+    /// returns all entries with a stored manifest.
     fn pulled_parts<'p>(
         &self,
         parts: &'p [ImagePart],
@@ -235,7 +237,8 @@ impl ImageKeys<'_> {
         let is_begun = |part: &ImagePart| {
             layers_of(part).iter().any(|layer| is_wanted(layer) && !explained.contains(layer))
         };
-        // Another version may have brought a base layer, and a record says exactly which platforms were chosen.
+        // Count a partly stored platform only if the image has no record. A stored base layer may come from another version, whereas a
+        // record says exactly which platforms were chosen.
         let pulled = named
             .iter()
             .copied()
@@ -326,7 +329,8 @@ impl ImageKeys<'_> {
         let Some(sample) = repository.keys.first() else { return };
         let folder = repository.preset.repository(sample.target()).unwrap_or_default();
         let keys_of = |digest: &String| self.blobs.get(digest).into_iter().flatten().copied();
-        // A registry that proves nothing about a layer leaves it under its URL.
+        // Also look for layers stored as ordinary responses. A layer is keyed by URL instead of by digest if the registry's response did
+        // not prove its identity.
         let wholes: Vec<_> = layers
             .keys()
             .flat_map(|digest| keys_of(digest))

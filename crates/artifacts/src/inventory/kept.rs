@@ -10,7 +10,8 @@ use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
 use straightway_proxy::route::{KeyOwners, Route, Routes, place_of};
 
-/// What a node knows about artifacts besides the responses in its caches. All methods may block.
+/// Access to the artifact data that a node has besides its cached responses: the versions protected from eviction, and their recorded file
+/// lists. All methods may block.
 pub trait Holdings {
     /// Returns the kept versions of the repositories that match `name`. May also return versions of other repositories.
     fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion>;
@@ -18,7 +19,7 @@ pub trait Holdings {
     /// Returns the names of the repositories that match `name` and have records in the ledger.
     fn recorded(&self, name: &ArtifactName) -> Vec<String>;
 
-    /// The records of one repository.
+    /// Returns the records (file lists and metadata) of one repository's versions.
     fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>>;
 }
 
@@ -31,7 +32,7 @@ pub struct KeptVersion {
     pub responses: Vec<KeptResponse>,
 }
 
-/// One kept URL of a version.
+/// One URL of a version that is protected from eviction.
 #[derive(Debug)]
 pub struct KeptResponse {
     /// The origin URL, which is the prefix of the response's cache keys.
@@ -42,7 +43,8 @@ pub struct KeptResponse {
     pub blob: Option<String>,
     /// The length of the response body in bytes.
     pub bytes: u64,
-    /// Whether the response was in the cache when the keep was created. A response that was never stored is not reported as lost.
+    /// Whether the response was in the cache when its version was protected from eviction. A response that was never stored is not reported
+    /// as lost.
     pub was_stored: bool,
 }
 
@@ -61,7 +63,8 @@ pub(super) struct RepositoryKeep {
 pub(super) struct KeptPlace {
     pub(super) response: KeptResponse,
     pub(super) subject: Subject,
-    /// The path's cache key prefix. Its `base` offset is 0 if no configured route serves the origin any more.
+    /// The path's cache key prefix. `key.base`, the length of the origin's root URL within the key, is 0 if no configured route serves that
+    /// origin any more.
     pub(super) key: StoredKey,
 }
 
@@ -119,7 +122,7 @@ impl RepositoryKeep {
         self.places.iter().filter(|place| place.response.was_stored)
     }
 
-    /// The branches and tags by which the version was kept. They may have moved since.
+    /// Returns the branches and tags under which the version was kept. They may point to another version by now.
     pub(super) fn pointers(&self, preset: &dyn Preset) -> BTreeSet<&str> {
         let versioned = self.stored_places().filter(|place| place.subject.version.is_some());
         versioned.filter_map(|place| pointer_in(preset, &place.subject)).collect()

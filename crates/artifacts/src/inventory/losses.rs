@@ -1,4 +1,5 @@
-//! Compares the stored versions of a repository with its keeps, and adds the versions, files and tags that are lost.
+//! Compares a repository's cached versions with its kept (eviction-protected) versions, and adds the lost versions, files and tags to the
+//! listing.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use straightway_mirrors::Subject;
@@ -42,7 +43,8 @@ pub(super) async fn add_lost(
         }
         for artifact in versions.iter_mut().filter(|artifact| is_same_version(keep, artifact)) {
             let unlisted = measure(repository, batch, search.unlisted_files(keep, artifact)).await;
-            // The manifest of one platform may be lost while those of the others are there.
+            // A kept layer that no stored manifest mentions means that one platform's manifest is lost, even if the other manifests are
+            // stored.
             artifact.is_listed &= !is_image || unlisted.is_empty();
             artifact.files.extend(unlisted);
             artifact.files.sort_by(|file, other| file.name.cmp(&other.name));
@@ -63,7 +65,8 @@ impl LossSearch<'_> {
     }
 
     fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) {
-        // A version can be whole without a row of its own, as one platform of a stored index is.
+        // Add no entry if all kept paths are stored. A complete version may have no entry of its own, for example one platform of a
+        // multi-platform image.
         if versions.iter().any(|artifact| is_same_version(keep, artifact))
             || keep.stored_places().all(|place| self.is_stored(place))
         {
@@ -75,13 +78,13 @@ impl LossSearch<'_> {
         } else {
             artifact.name.repository.clone_from(&keep.spelled);
         }
-        // It takes the place of the row for layers without a manifest.
+        // The new entry replaces the placeholder for layers without a manifest, which has no revision.
         versions.retain(|artifact| artifact.revision.is_some());
         versions.push(artifact);
     }
 
-    /// Restores the branch or tag `pointer` on the entry of `versions` that was kept under it, unless the pointer may have moved to another
-    /// version. `target` is the pointer's current commit, if known.
+    /// Adds the branch or tag `pointer` to the entry of `versions` that matches `keep`, the version that was kept under that pointer.
+    /// Leaves the pointer off if it may have moved to another version. `target` is the pointer's current commit, if known.
     fn add_pointer(
         &self,
         keep: &RepositoryKeep,
@@ -110,7 +113,7 @@ impl LossSearch<'_> {
             == 1
             && !versions.iter().any(is_rival);
         if target.is_some() || is_lost && is_only {
-            // An image has a row for each tag.
+            // An image is listed once per tag, so clone the entry if it already has a tag.
             if self.is_image && !versions[at].pointers.is_empty() {
                 versions.push(Artifact { pointers: Vec::new(), ..versions[at].clone() });
                 at = versions.len() - 1;
@@ -128,7 +131,8 @@ impl LossSearch<'_> {
         artifact: &Artifact,
     ) -> Vec<UnmeasuredFile<'a>> {
         let mut known: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
-        // Except for a layer, a path that has a response and no file is a redirect, or that of a branch which has moved.
+        // For models and packages, skip paths that have a stored response. If such a path yielded no file, it is a redirect or belongs to a
+        // branch that has moved.
         let places = keep.stored_places().filter(|place| self.is_image || !self.is_stored(place));
         let wanted = |place: &'a KeptPlace| {
             let name = place.subject.file.as_ref().filter(|name| known.insert(*name))?;
@@ -160,7 +164,8 @@ impl LossSearch<'_> {
         let mut records = records.iter().filter(|record| record.artifact.version == keep.version);
         let is_digest = subject.version.as_ref().is_some_and(|version| version.contains(':'));
         if !preset.has_blobs() {
-            // A file of that name at another index has another URL.
+            // A package file has no substitute, because a file with the same name at another index has a different URL. Only an imported
+            // version's metadata has one.
             return subject.file.is_none()
                 && records.any(|record| record.reason == RecordReason::Imported);
         }
@@ -184,7 +189,7 @@ impl LossSearch<'_> {
                     }
                 }
             } else {
-                // The name of a manifest may outlast its body.
+                // An image's manifest may be lost even if its URL is still cached, because the URL mapping can outlive the body.
                 let may_be_lost = is_absent || self.is_image && response.was_stored;
                 artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
             }

@@ -1,6 +1,7 @@
-//! The models, images and packages that the mirrors hold.
+//! Lists the models, images and packages that the mirrors have stored.
 //!
-//! Records, stored lists and manifests say what a version consists of. Only the caches say what is there:
+//! Ledger records, stored file lists and manifests say which files a version consists of. Only the caches know which of those files are
+//! stored:
 //!
 //! ```text
 //! service     the keys of all caches, by repository --> models, images, packages --> Artifact --> removal
@@ -9,7 +10,7 @@
 //! batch       their questions, for many repositories together
 //! caches      this node's cache and those of the other members, which the proxy probes
 //! ```
-//! All of it blocks, so it runs on a thread of its own.
+//! All of this code blocks, so it runs on a separate thread.
 mod aliases;
 mod artifact;
 mod batch;

@@ -23,8 +23,8 @@ struct FileKey<'a> {
     key: &'a StoredKey,
     /// The commit, branch or tag, as the client has named it.
     revision: String,
-    /// The commit that this key belongs to. `None` if it was not determined: the key is for a body, its entry is gone, or the lookup was
-    /// unnecessary.
+    /// The commit that this key belongs to. `None` if the key stores a body instead of a URL mapping, if the mapping is no longer cached,
+    /// or if the commit was not needed and so not looked up.
     commit: Option<String>,
     content: FileContent,
 }
@@ -55,8 +55,8 @@ struct ModelKeys<'a> {
     stored_ms: BTreeMap<String, u64>,
 }
 
-/// Derives the stored versions of a model repository. Also returns the current commit of each branch and tag, and all commits that they
-/// were seen to point to.
+/// Derives the stored versions of a model repository. Returns
+/// `(versions, current commit of each branch and tag, all commits seen for each branch and tag)`.
 pub(super) async fn list_versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
@@ -181,7 +181,7 @@ impl<'a> ModelKeys<'a> {
                 .iter_mut()
                 .filter(|name| name.key.form() == KeyForm::Name && name.commit.is_none())
             {
-                // One name of each branch says where that points.
+                // Read at least one stored response per branch, because its headers say which commit the branch points to.
                 let is_first =
                     !branches.contains(&name.revision) && branches.insert(name.revision.clone());
                 if is_first || !is_known || self.lists.len() > 1 {
@@ -194,7 +194,7 @@ impl<'a> ModelKeys<'a> {
         for (name, probed) in unread.into_iter().zip(findings).filter(|(_, probed)| probed.is_found)
         {
             let stated = probed.head.as_ref().and_then(|head| head.commit.clone());
-            // A service that names no commits has one version for each branch.
+            // If the origin reports no commit, use the branch name instead, so that each branch is one version.
             let commit = stated.unwrap_or_else(|| name.revision.clone());
             record_pointer(
                 &mut self.pointers,
@@ -243,7 +243,8 @@ impl<'a> ModelKeys<'a> {
             let is_same = file.digest.is_some() && file_key.content.digest == file.digest;
             match file_key.key.form() {
                 KeyForm::Body => is_borrowed,
-                // A mirror looks for a body only in revisions that have names.
+                // The other revision's URL mapping is needed along with its body, because a mirror looks for a body only in revisions that
+                // have a mapping.
                 _ if is_borrowed => is_same || file_key.commit.is_none(),
                 _ => is_same && !has_name,
             }
@@ -287,7 +288,8 @@ impl<'a> ModelKeys<'a> {
                 .iter()
                 .filter(|file_key| file_key.key.form() == KeyForm::Body || !has_body)
                 .collect();
-            // The first whole body counts, and a version that has its own needs none of another.
+            // Try this version's own URLs first. The first complete body is used, and a version that has its own copy should not depend on
+            // another version's.
             places.sort_by_key(|file_key| !names_commit(&file_key.revision));
             UnmeasuredFile {
                 name: file.clone(),

@@ -26,14 +26,15 @@ pub(super) async fn list_versions(
     {
         match (subject.version, subject.file) {
             (Some(version), Some(file)) => {
-                // Two indexes may have other files of the same name.
+                // Identify a file by its path as well as its name, because two indexes may have different files with the same name.
                 let file = (file, spelling::path(&key.place().path).into_owned());
                 files.entry(version).or_default().entry(file).or_default().push((key, probed));
             }
             (version, _) => documents.entry(version).or_default().push(key),
         }
     }
-    // Only a client that can read a stored page is told of the other recorded versions.
+    // Only imported versions count as listed without a stored index page. Other recorded versions are shown only to clients that can read a
+    // stored page.
     let imported =
         repository.records.iter().filter(|record| record.reason == RecordReason::Imported);
     let imported: HashSet<_> = imported.map(|record| &record.artifact.version).collect();

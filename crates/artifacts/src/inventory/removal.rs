@@ -15,7 +15,7 @@ use super::kept::{is_commit, pointer_in};
 use super::repository::StoredRepository;
 use super::service::Inventory;
 
-/// The purges and the changes of the ledger that remove some artifacts.
+/// The cache purges and ledger changes needed to remove a set of artifacts.
 #[derive(Debug, Default)]
 pub struct RemovalPlan {
     /// The artifacts to remove.
@@ -25,17 +25,18 @@ pub struct RemovalPlan {
     pub names: Vec<Purge>,
     /// The number of URL-keyed cache objects to purge. Blobs, which are keyed by digest, are not counted.
     pub objects: usize,
-    /// The keys of the artifacts' blobs that no other cached URL refers to. Some may still be in use according to the ledger.
+    /// The keys of the artifacts' blobs (bodies stored by digest) that no other cached URL refers to. These are only candidates for
+    /// removal, because the ledger may still use some of them.
     pub blobs: BTreeSet<String>,
-    /// The versions that were once kept under the requested branch or tag. Filled only if that branch or tag now matches nothing, so that
-    /// the error message can suggest them.
+    /// The versions that were once kept under the requested branch or tag, for the error message to suggest. Filled only if that branch or
+    /// tag now matches nothing.
     pub candidates: Vec<String>,
     /// The cache keys to purge whose URL refers to a branch or tag, rather than to a fixed commit or digest.
     pub(crate) pointers: HashSet<String>,
     /// The key prefixes that must not be removed: the remaining URLs of the selected repositories, and blobs that other URLs refer to.
     pub(crate) spared_stems: HashSet<String>,
-    /// The revisions, tags and digests to remove, if a single version was requested. An unreachable member uses them to find its own
-    /// responses when it rejoins.
+    /// The revisions, tags and digests to remove, if a single version was requested. A member that is unreachable now uses this list to
+    /// remove its own copies when it rejoins.
     pub(crate) references: BTreeSet<String>,
     /// The revisions, tags and digests that `prune` removes, so that an unreachable member can remove its copies when it rejoins. Has one
     /// entry per model or image repository, identified by the name of one pruned version.
@@ -116,8 +117,9 @@ impl Inventory<'_> {
         Ok(unused)
     }
 
-    /// Plans the removal of all artifacts that match `name`. Blobs that other repositories share must remain, so those repositories are
-    /// scanned too. Fully kept repositories are skipped, because the ledger already protects their blobs.
+    /// Plans the removal of all artifacts that match `name`. Also scans the other repositories, because the blobs that they share must
+    /// remain. Fully kept repositories need no scan, because the ledger already protects their blobs. With `is_soft`, the plan is for
+    /// marking responses as stale, and frees no blobs.
     ///
     /// # Errors
     /// A cache cannot be read.
@@ -150,7 +152,8 @@ impl Inventory<'_> {
             plan.spared_stems.extend(shared);
             Ok(plan)
         };
-        // A member can fail at any question, so only the end shows whether the plan holds.
+        // A member may stop responding at any point of the scan. Assume that all are reachable, and plan again if one is missing at the
+        // end.
         let plan = plan_with(false)?;
         if is_soft || self.caches.missing_members().is_empty() { Ok(plan) } else { plan_with(true) }
     }
@@ -190,7 +193,7 @@ impl Inventory<'_> {
         let RemovalPlanner { mut plan, shared, .. } = planner;
         plan.blobs.retain(|key| !shared.contains(key));
         plan.spared_stems.extend(shared);
-        // The purge of a tag's path would also take it from the version that has the tag now.
+        // Do not force the purge of tag URLs, because that would also remove the tag from the version that it points to now.
         plan.pointers.clear();
         Ok(plan)
     }
@@ -232,7 +235,7 @@ impl RemovalPlanner<'_> {
         let is_selected = self.name.selects(&repository.name)
             && !self.chosen.as_ref().is_some_and(HashSet::is_empty);
         let version = self.name.version.as_deref();
-        // An attachment shares the fate of its image, unless it is named itself.
+        // A signature or other attachment is removed or retained together with its image, unless the user named the attachment itself.
         let is_named =
             |artifact: &Artifact| is_selected && version.is_some() && artifact.has_version(version);
         let versions =
@@ -272,7 +275,8 @@ impl RemovalPlanner<'_> {
         } else {
             HashSet::new()
         };
-        // The row for layers without a manifest may have those of a recorded image. The names that stay spare their own blobs.
+        // Ignore the placeholder entry for layers without a manifest, because it may list layers of a recorded image that is being removed.
+        // The loop below still protects the blob of every URL that remains.
         let staying_versions = || staying.iter().filter(|artifact| artifact.revision.is_some());
         let staying_keys: HashSet<_> = staying_versions()
             .flat_map(|artifact| &artifact.keys)
@@ -296,7 +300,7 @@ impl RemovalPlanner<'_> {
                 self.plan.objects += 1;
             }
         }
-        // The layers of an image are shared under one URL.
+        // Do not purge URLs that a remaining version needs. Versions of an image that share a layer use the same URL for it.
         let needed: HashSet<_> =
             staying.iter().flat_map(|artifact| &artifact.files).map(|file| &file.path).collect();
         absent.retain(|_, key| !needed.contains(&repository.path_of(key)));
@@ -316,7 +320,7 @@ impl RemovalPlanner<'_> {
                 None => self.plan.references.extend(references),
             }
         }
-        // A branch that has moved leaves blobs behind, to which only the list of their commit leads.
+        // Also free stored blobs that no URL maps to. After a branch has moved, only the old commit's file list refers to them.
         let freed = going
             .iter()
             .flat_map(|artifact| blobs_of(artifact, |file| file.is_named || file.has_body));
@@ -328,8 +332,8 @@ impl RemovalPlanner<'_> {
         self.plan.artifacts.extend(going);
     }
 
-    /// Adds the ledger records of the removed versions to the plan. Returns additional file URLs to purge, for versions that are recorded
-    /// in the ledger but were not found in the caches.
+    /// Adds the ledger records of the removed versions to the plan. `going` and `staying` are the cached versions to remove and to retain.
+    /// Returns additional file URLs to purge, for removed versions that are in the ledger but were not found in the caches.
     fn add_records(
         &mut self,
         repository: &StoredRepository,

@@ -10,7 +10,7 @@ use straightway_proxy::route::{Route, place_of};
 use super::artifact::{Artifact, ArtifactDocument};
 use super::kept::RepositoryKeep;
 
-/// One repository of one mirror.
+/// The cache keys, ledger data and pull statistics of one model, image or package repository at one mirror.
 pub(super) struct StoredRepository {
     pub(super) route: Arc<Route>,
     pub(super) preset: &'static dyn Preset,

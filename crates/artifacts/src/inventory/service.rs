@@ -111,7 +111,7 @@ impl<'a> Inventory<'a> {
         Ok(!verdicts.is_empty() && !verdicts.contains(&false))
     }
 
-    /// The text of a stored document of up to 8 MiB.
+    /// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.
     ///
     /// # Errors
     /// A cache cannot be read.
@@ -190,8 +190,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Returns the repositories that match `name` and have at least one cached file URL that is not kept. For packages, any response that
-    /// is not kept counts. Reads only keys, not bodies.
+    /// Returns the repositories that match `name` and have at least one evictable URL-to-file mapping in the caches. For packages, any
+    /// evictable response counts. Reads only keys, not bodies.
     ///
     /// # Errors
     /// A cache cannot be read, or has too many keys below the name.
@@ -268,7 +268,7 @@ impl<'a> Inventory<'a> {
                 .1
                 .push(keep);
         }
-        // Of several mirrors of one origin, the first has the keys.
+        // Use only the first mirror of each origin, because that origin's cache keys are attributed to it.
         let mut roots = HashSet::new();
         let mirrors =
             self.caches.local.routes().iter().filter(|route| route.preset() == Some(name.kind));

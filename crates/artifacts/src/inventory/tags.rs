@@ -45,7 +45,7 @@ fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTa
     let mut all = BTreeMap::<_, Vec<_>>::new();
     let is_own = repository.is_own_model();
     let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own);
-    // The tags of a package are part of its page.
+    // Skip packages, because their tags are part of the index page.
     for record in records.filter(|_| repository.preset.has_blobs()) {
         for (tag, target) in &record.tags {
             all.entry(tag).or_default().push((target, record.reason == RecordReason::Imported));
@@ -53,7 +53,8 @@ fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTa
     }
     for history in all.values_mut() {
         history.sort_by_key(|(target, _)| Reverse(target.since_ms));
-        // An own model fails instead of going back, because no service would ever correct that.
+        // A model imported from a local folder never falls back to an earlier version, because it has no origin that would correct the tag
+        // later.
         history.truncate(if is_own { 1 } else { usize::MAX });
     }
     all
@@ -79,7 +80,7 @@ pub(super) fn overriding_ledger_tags(
 
 /// Assigns a fully stored fallback version to each recorded tag whose current version is incomplete. If the mirror is offline or the
 /// current version is unknown, moves the tag to the fallback. `targets` maps a model's branches to commits, including commits that are not
-/// in `versions`.
+/// in `versions`. `lacks_member` says that a cluster member did not respond.
 pub(super) fn assign_fallbacks(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,
@@ -93,7 +94,8 @@ pub(super) fn assign_fallbacks(
             version.pointers.iter().chain(&version.revision).map(|name| (name.clone(), at)),
         );
     }
-    // A look at some files of a new commit must not take the branch from a kept one.
+    // Find the commits that are not kept and of which only selected files were fetched. Such a sample must not take the branch from a kept
+    // commit.
     let samples = repository
         .records
         .iter()
@@ -102,7 +104,8 @@ pub(super) fn assign_fallbacks(
         samples.filter_map(|record| places.get(&record.artifact.version).copied()).collect();
     samples.retain(|at| versions[*at].files.iter().any(|file| file.missing.is_some()));
     for (tag, mut history) in tag_histories(repository) {
-        // The files of the last import may only be out of sight, which must not roll it back.
+        // Do not fall back past the latest import while a member is unreachable, because that member may have the files that seem to be
+        // missing.
         if lacks_member && history.first().is_some_and(|(_, is_imported)| *is_imported) {
             history.truncate(1);
         }
@@ -124,7 +127,8 @@ pub(super) fn assign_fallbacks(
             && targets
                 .get(tag)
                 .is_none_or(|version| history.iter().any(|(target, _)| target.version == *version));
-        // A version that is lost still has its tag.
+        // If no version is complete and the tag's current target is unknown, give the tag to its latest recorded version, even though that
+        // version has lost files.
         let Some(at) = whole.or(named.first().copied().filter(|_| is_unknown)) else { continue };
         let suffices = |candidate: usize| {
             let has = |platform| {
@@ -147,7 +151,7 @@ pub(super) fn assign_fallbacks(
 }
 
 fn move_tag(tag: &str, from: Option<usize>, mut to: usize, versions: &mut Vec<Artifact>) {
-    // An image has a row for each tag, which is part of its name.
+    // Only an image has a version in its name, because an image is listed once per tag.
     let is_image = versions[to].name.version.is_some();
     if let Some(former) = from.map(|at| &mut versions[at]) {
         former.pointers.retain(|pointer| pointer != tag);

@@ -1,4 +1,4 @@
-//! `/api/leases`: the leases of clients that fetch their files themselves.
+//! Handles `/api/leases`, with which a client protects files from eviction while it downloads them through the node.
 use futures_util::future::BoxFuture;
 use straightway_ledger::{LeaseId, LeasePhase, LedgerError};
 
@@ -40,7 +40,7 @@ impl Keeps {
                     .await?;
                 return Ok(LeaseAnswer { lease: lease.hand_to_client().id.0 });
             };
-            // A renewal that is cut off must not end it.
+            // Hand the lease to the client before renewing it, so that cancelling this request does not end the lease.
             let lease = self.resume_lease(requester, id).hand_to_client();
             let renewed = self
                 .extend_lease(

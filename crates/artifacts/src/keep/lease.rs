@@ -64,8 +64,8 @@ impl LocalLeases {
         }
     }
 
-    /// Returns this node's leases that no running command holds, because the command was cancelled or killed, or the release did not reach
-    /// the Raft log. The caller must prevent new leases from starting during the call.
+    /// Returns this node's leases that no running command uses. A lease is left over if its command was cancelled or killed, or if ending
+    /// it did not reach the Raft log. The caller must prevent new leases from starting during the call.
     pub(super) fn abandoned(&self) -> Vec<Expiry> {
         let ledger = self.ledger.read();
         let mut running = self.running.lock();
@@ -123,7 +123,7 @@ impl CommandLease {
         }
     }
 
-    /// Commits `command` to the ledger and ends the lease. Keep durations are measured from `time_ms`.
+    /// Commits `command` to the ledger and ends the lease. Any eviction protection that the command sets is timed from `time_ms`.
     pub(crate) async fn commit(&mut self, time_ms: u64, command: Command) -> Result<(), KeepError> {
         self.leases
             .ledger

@@ -1,7 +1,8 @@
-//! Frees the space that earlier imports and downloads have left occupied under the key prefixes of a new lease.
+//! Frees the space taken by leftover copies of the files that a command is about to store. The copies come from earlier imports and
+//! downloads.
 //!
-//! The lease protects those bytes from eviction on every member, but the replica assignment does not count them. A small member could
-//! therefore lack room for its assigned files, or evict a file that the command skipped as already stored.
+//! The command's lease protects those copies from eviction on every member, but the replica assignment does not count them. A small member
+//! could therefore lack room for its assigned files, or evict a file that the command skipped as already stored.
 use std::collections::BTreeSet;
 
 use straightway_ledger::{File, LeasePhase};
@@ -17,7 +18,7 @@ use crate::placement::{Placement, extent_at};
 /// How to treat a partly stored body that an earlier import or download has left behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IncompleteBodies {
-    /// Drop the body, because an import brings all slices anyway.
+    /// Drop the partial body, because the new import contains the whole file anyway.
     Drop,
     /// Move the stored slices to their assigned members, because a download fetches only the missing slices.
     Move,
@@ -43,7 +44,8 @@ impl Keeps {
         for stems in split_into_batches(&stems) {
             let before = self.last_change_if_sole_lease();
             for census in replicas.take_census(&mut others, stems).await {
-                // An absent member or another command may have the missing slices, and that command may have ended since the census.
+                // Drop incomplete bodies only if all members responded and no other command has run since the listing began. An unreachable
+                // member or another command may have the missing slices.
                 let is_undisturbed = before.is_some() && before == self.last_change_if_sole_lease();
                 if incomplete == IncompleteBodies::Drop
                     && census.0.len() == members

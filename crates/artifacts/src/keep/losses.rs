@@ -15,7 +15,7 @@ pub(super) struct KnownLosses {
 }
 
 impl KnownLosses {
-    /// Returns the lost files of each keep, summed over all members and sorted by keep name.
+    /// Returns the lost files of each keep (a named set of files protected from eviction), summed over all members and sorted by name.
     pub(super) fn all(&self) -> Vec<KeepLoss> {
         let mut all = BTreeMap::<String, KeepLoss>::new();
         for loss in self.local.borrow().iter().flatten().chain(&*self.of_others.lock()) {

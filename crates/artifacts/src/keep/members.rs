@@ -34,7 +34,7 @@ const MAX_KEY_BYTES_PER_CALL: usize = 24 << 10;
 const MAX_STEMS_PER_CALL: usize = 100;
 /// Concurrency limit for looking up stored responses. Lookups run concurrently because each may wait for the disk.
 pub(super) const MAX_CONCURRENT_READS: usize = 16;
-/// The name and key prefix of a dummy keep, which is submitted to the cache only to test whether there is room.
+/// The name and key prefix of a dummy keep (a space reservation). It is submitted to the cache only to test whether there is room.
 const PROBE_KEEP_NAME: &str = "\u{1}room";
 
 /// Gives commands access to the caches of this node and of the other members.
@@ -55,8 +55,8 @@ impl KeepMembers {
         self.imported_stems.lock().iter().filter_map(Weak::upgrade).any(|other| *other == *stem)
     }
 
-    /// Waits until all members have finished storing the responses that clients have received. One slow download makes this take
-    /// [`SETTLE_TIMEOUT`], so call it only once per request.
+    /// Waits until all members have finished storing the responses that clients have received. A single slow download makes this wait for
+    /// the full [`SETTLE_TIMEOUT`], so call it only once per request.
     pub(super) async fn wait_for_stores(&self) {
         tokio::join!(self.wait_for_local_stores(), self.ask_others(|| MemberCall::Stores));
     }
@@ -182,14 +182,15 @@ impl KeepMembers {
         Ok(MemberAnswer::Tagged { keys, cursor: None })
     }
 
-    /// Returns an error message for the operator if `error` means that the cache has no room for a keep, and `None` otherwise.
+    /// Returns an error message for the operator if `error` means that the cache has no room to protect more files from eviction, and
+    /// `None` otherwise.
     pub(super) fn no_room_message(&self, error: &CacheError) -> Option<String> {
         let member = self.ledger.cluster().and_then(|cluster| cluster.member(cluster.id()));
         let cache =
             member.map_or("the cache".to_owned(), |member| format!("the cache of {}", member.name));
         match error {
             CacheError::KeepTooLarge { needed, allowed, size } => {
-                // The parts of the file that hold no bodies grow with it.
+                // Add a margin to the suggested size, because the cache file's overhead grows with its size.
                 let size = size.saturating_add(size / 16);
                 let (unit, bits) = if size > 4 << 30 { ("GiB", 30) } else { ("MiB", 20) };
                 Some(format!(
@@ -211,8 +212,8 @@ impl KeepMembers {
         self.no_room_message(cause).map_or(error, KeepError::NoRoom)
     }
 
-    /// Returns an error message if this node has no room for `bytes` of ledger records from an import without `--keep`. Such records may
-    /// exceed the limit for kept bytes by one eighth, so that a site at its limit can still import.
+    /// Returns an error message if this node has no room for `bytes` of metadata that an import without `--keep` adds to the ledger. That
+    /// metadata may exceed the limit for eviction-protected bytes by one eighth, so that a site at its limit can still import.
     pub(super) async fn records_capacity_error(&self, bytes: u64) -> Option<String> {
         let disks = &self.storage.disks;
         if disks.kept_bytes().saturating_add(bytes) <= disks.keep_limit() + disks.keep_limit() / 8 {
@@ -229,7 +230,8 @@ impl KeepMembers {
         {
             return None;
         }
-        // Only the cache knows which size would do, and says so when it refuses.
+        // Submit a dummy reservation. Only the cache can compute a sufficient cache size, and it reports that size when it rejects the
+        // reservation.
         let stems = vec![KeepStem { stem: PROBE_KEEP_NAME.to_owned(), bytes }];
         let probe = Keep {
             name: PROBE_KEEP_NAME.to_owned(),

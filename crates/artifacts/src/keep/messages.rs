@@ -1,4 +1,5 @@
-//! The requests and answers of `/api/keeps`, which are also those of [`Keeps`](super::Keeps) inside the node.
+//! The request and response types of `/api/keeps`, the API that protects files from eviction. [`Keeps`](super::Keeps) uses the same types
+//! inside the node.
 use serde::{Deserialize, Serialize};
 
 pub use crate::cluster::{KeepLoss, ReplicaShortage};
@@ -11,7 +12,8 @@ const MAX_PATH_BYTES: usize = 8192;
 /// Maximum length of a `Host` value (RFC 1035 §2.3.4), including the port.
 const MAX_HOST_BYTES: usize = 260;
 
-/// The body of `POST /api/keeps`. The keeps are created atomically, and the response is a [`KeepList`].
+/// The body of `POST /api/keeps`, which creates keeps: named sets of files protected from eviction. All keeps are created atomically, and
+/// the response is a [`KeepList`].
 ///
 /// Fetch the files under a [lease](LeaseRequest), and then send this request. Alternatively, send it once before fetching and again
 /// afterwards. The second time, the node fills in omitted digests and lengths, and from then on refetches any file that gets lost.
@@ -55,8 +57,8 @@ pub struct LeaseAnswer {
 
 /// A request to keep one artifact version or one path. If the version is already kept, the files are added to it.
 ///
-/// Several lock files and tags can keep the same version, each with its own expiry time. This request sets the time for `lock` if given, or
-/// else for `typed_name`. With neither, it replaces all the times.
+/// Several lock files and tags can keep the same version, each with its own expiry time. This request sets the expiry for the lock file
+/// `lock` if given, or else for the tag in `typed_name`. If neither is given, it replaces all of the version's expiry times.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WantedKeep {
@@ -74,7 +76,7 @@ pub struct WantedKeep {
     /// All URL paths that clients need to pull the version, including metadata such as file lists, manifests and index pages. List a file
     /// both under its commit or digest and under its branch or tag.
     pub files: Vec<WantedFile>,
-    /// The digest of the lock file that asks for the keep.
+    /// The digest of the lock file on whose behalf the version is kept, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<String>,
 }
@@ -97,7 +99,8 @@ pub struct WantedFile {
     pub(crate) is_tag: bool,
 }
 
-/// The response of `/api/keeps`. `GET` lists all keeps, `POST` the created keeps, and `DELETE ?name=` the released keeps, if any.
+/// A list of keeps (versions or paths protected from eviction), as returned by `/api/keeps`. `GET` returns all keeps, `POST` the created
+/// keeps, and `DELETE ?name=` the released keeps, if any.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeepList {
     /// The keeps. `POST` returns them in request order, and a listing sorts them by name.

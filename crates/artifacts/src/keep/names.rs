@@ -10,8 +10,8 @@ use crate::ledger::tag_owner;
 const MIN_COMMIT_DIGITS: usize = 7;
 const COMMIT_DIGITS: usize = 40;
 
-/// Determines on whose behalf the version `name` is kept: the lock file if given, or else the typed branch or tag, or else the exact
-/// version.
+/// Determines on whose behalf the version `name` is protected from eviction. The owner is the lock file `lock` if given, or else the branch
+/// or tag that the user typed, or else the exact version.
 pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>) -> Owner {
     match (lock, typed_name) {
         (Some(lock), _) => Owner::Lock(lock.into()),
@@ -38,7 +38,8 @@ pub(super) fn holds_released_by(
         .flat_map(|(id, item)| item.holds().filter(is_named).map(move |hold| (id, hold)))
         .collect();
     if named.is_empty() && lock.is_none() {
-        // A client of the admin API may give a version any typed name.
+        // Fall back to searching the whole ledger, because an API client may have kept a version under a `typed_name` that is unrelated to
+        // its repository.
         let has_name = |hold: &&Hold| hold.typed_names.contains(name);
         named.extend(
             ledger
@@ -73,7 +74,7 @@ pub(crate) fn add_removed(
 ) {
     let near: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
     for (id, item) in near {
-        // Without a route to its mirror, only the ledger knows a version.
+        // Match the name against the ledger too. If no route serves a version's mirror any more, the version does not appear in `going`.
         if let ItemId::Version(_, version) = id
             && name.version.as_ref().is_none_or(|named| going.is_empty() && **named == **version)
         {
@@ -109,7 +110,7 @@ pub(crate) fn add_removed(
 }
 
 /// Selects the holds (the ledger entries that keep a version) to release when `artifact` is removed. Removing one tag of an image leaves
-/// the holds of its other tags.
+/// the holds of its other tags. If the user named the exact version (`is_exact`), all holds are released.
 fn holds_of_artifact(
     id: &ItemId,
     item: &Item,
@@ -123,7 +124,7 @@ fn holds_of_artifact(
     let has_no_other_tag =
         |hold: &&Hold| hold.typed_names.iter().all(|typed| is_same_name(typed, &tag));
     let ending: Vec<_> = item.holds().filter(has_no_other_tag).collect();
-    // A hold by the digest alone is for all tags, so it ends with the last one that is held.
+    // A hold that was created by digest applies to all tags, so release it only if no other tag still keeps the image.
     let has_other_hold = ending.len() < item.holds().count();
     let ending = ending.into_iter().filter(|hold| !has_other_hold || !hold.typed_names.is_empty());
     ending.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()

@@ -36,7 +36,8 @@ impl<K, V> Weighter<K, (V, u64)> for ByBytes {
 
 impl RecentRecords {
     pub(super) fn new(ledger: Arc<SiteLedger>) -> Self {
-        // So few items make one shard, which a single large repository may fill.
+        // The low item estimate gives the cache a single shard, so that one large repository is not limited to a small shard's share of the
+        // memory.
         Self { ledger, by_name: Cache::with_weighter(32, MAX_CACHED_BYTES, ByBytes) }
     }
 

@@ -75,7 +75,8 @@ pub(crate) async fn resolve(
         contents.load(found.keys().map(|(_, stem)| stem.as_str()).collect()).await;
         for ((at, stem), (place, given)) in found {
             let content = if given.is_tag { StemContent::default() } else { contents.get(&stem) };
-            // Of the companions, only the pages of a list lead on.
+            // Add related paths for each requested path. For a path that was itself added, do so only if it links to the next page of a
+            // file list.
             if step == 0 || content.link.is_some() {
                 pending.extend(
                     place
@@ -153,7 +154,7 @@ impl ResolvedPaths {
                 .filter_map(|key| self.files.get(key))
                 .filter(|file| file.role != FileRole::Document)
         };
-        // The path of a file by its branch shares the body of that by its commit.
+        // Match bodies by file name and length, because a file's branch URL and commit URL share one stored body.
         let identity = |file: &'_ File| (file.key.rsplit('/').next().map(Text::from), file.bytes);
         let bodies: BTreeSet<_> =
             files().filter(|file| file.stored.body || file.stored.blob).map(identity).collect();

@@ -36,7 +36,8 @@ const LEDGER_BYTES_PER_COMMAND: u64 = 32 << 10;
 const LEDGER_BYTES_PER_FILE: u64 = 1536;
 /// How long startup waits for the first scan for lost files.
 const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum ledger size at which startup waits for the initial scan for lost files. With a larger ledger, the wait would only time out.
+/// Maximum ledger size at which startup waits for the initial scan for lost files. Scanning a larger ledger would take longer than the
+/// timeout, so waiting would be pointless.
 const MAX_AWAITED_LEDGER_SIZE: usize = 50_000;
 
 /// The service that manages the kept (eviction-protected) files of a node or its cluster.
@@ -149,7 +150,7 @@ impl Keeps {
         KeepList { keeps }
     }
 
-    /// Returns a summary of the keep with exactly this name. The `shortage` field is not filled in.
+    /// Returns a summary of the kept version or path with exactly this name. The `shortage` field is not filled in.
     pub(crate) fn find(&self, name: &str) -> Option<KeepSummary> {
         let ledger = self.ledger.read();
         Some(items_kept_as(&ledger, name))
@@ -240,8 +241,8 @@ impl Keeps {
         Ok(())
     }
 
-    /// Adds `files` to `lease`. If the lease protects files in a cluster, also waits until each stored file has a majority of its replicas.
-    /// Returns the remaining replica shortages.
+    /// Adds `files` to the running command's `lease`. In a cluster, if the lease protects its files from eviction, also waits until a
+    /// majority of each stored file's replicas exists. Returns the remaining replica shortages.
     ///
     /// # Errors
     /// Fails if a file listed in `with_bodies` is no longer stored, or if too few members have confirmed a file.
@@ -262,7 +263,8 @@ impl Keeps {
         }
         if !lacking.is_empty() {
             self.extend_lease(lease, phase, lacking).await?;
-            // They were read before the lease had them.
+            // Check again that the files are stored. They were looked up before the lease covered them, so they may have been evicted
+            // since.
             if let Some(gone) = self
                 .lost_everywhere(required.into_iter().flat_map(stored_parts).collect())
                 .await
@@ -427,7 +429,7 @@ impl Keeps {
             })
     }
 
-    /// Returns the next kept ledger item in `items` after the ID `earlier`, or the first if `earlier` is `None`.
+    /// Returns the next eviction-protected version or path in `items` after the ID `earlier`, or the first one if `earlier` is `None`.
     pub(super) fn next_held_item(
         &self,
         items: &ItemSelection,

@@ -40,7 +40,7 @@ pub(super) fn locate_file(routes: &Routes, file: &File) -> Option<KeepablePath> 
         KeepablePath::new(routes, host, path).filter(|place| place.stem() == *file.key)
     };
     at(host, path).or_else(|| {
-        // The route may have another path by now.
+        // The route's path may have changed since the file was kept, so derive the current path from the cache key.
         let moved = routes.resolve(&file.key, host)?;
         KeepablePath::new(routes, &moved.host, &moved.target)
             .filter(|place| place.stem() == *file.key)

@@ -55,7 +55,8 @@ impl Keeps {
     /// The cache cannot list its keys in time.
     pub(super) async fn drop_strays(&self, stems: &[String]) -> Result<(), KeepError> {
         for stem in stems {
-            // Waits for the list of keys, which a node collects anew after the crash that has left the slices.
+            // List one key, only to wait until key listing is available. A node rebuilds its key list after a crash, which is also when
+            // slices are orphaned.
             self.storage().sorted_keys(stem, None, 1).await?;
             self.drop_strays_under(stem).await;
         }
@@ -64,7 +65,8 @@ impl Keeps {
 
     async fn drop_strays_under(&self, stem: &str) {
         let responses = &self.storage().responses;
-        // Before the census, so that an import which has sent any of them is either announced or over.
+        // List the slices before asking the members. Any import that wrote one of these slices is then either reported as running or has
+        // already ended.
         let strays = responses.stray_slices(stem).await;
         if strays.is_empty() {
             return;

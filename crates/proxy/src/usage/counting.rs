@@ -11,8 +11,8 @@ use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 use crate::route::{KeyOwner, KeyOwners, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
-/// Maximum number of blobs, and of references to blobs, that are tracked to attribute blobs to repositories. Further blobs are reported as
-/// unattributed. Both tables together take about 16 MiB.
+/// Maximum size of each of the two tables that attribute blobs to repositories: one of blobs, and one of references to blobs. Blobs beyond
+/// the limit are reported as unattributed. Both tables together take about 16 MiB.
 const MAX_BLOBS: usize = 100_000;
 /// Maximum total length of the row prefixes that are remembered for attributing blobs to report rows.
 const MAX_LABEL_BYTES: usize = 1 << 20;
@@ -31,8 +31,9 @@ pub struct UsageCounter<'a> {
     node: &'a str,
     /// The key prefixes to count. They do not overlap.
     prefixes: Vec<String>,
-    /// The requested prefix relative to each route's path, or `None` if the route is not a matching mirror. Used to select a mirror's files
-    /// from non-origin servers, whose keys do not start with any of `prefixes`.
+    /// For each route, the requested prefix relative to the route's path, or `None` unless the route is a mirror that matches the prefix.
+    /// It selects the files that a mirror fetched from servers other than its origin, because their keys do not start with any of
+    /// `prefixes`.
     below_mirrors: Vec<Option<String>>,
     largest: LargestPrefixes,
     /// Maps `(group, prefix)` to a label index, for each report row that blobs may be attributed to.
@@ -48,7 +49,7 @@ impl<'a> UsageCounter<'a> {
     pub fn new(routes: &'a Routes, typed: &str, node: &'a str) -> Self {
         let mut prefixes = routes.resolve_prefix(typed, node);
         prefixes.push(typed.to_owned());
-        // The key of an own object is its path without the first slash.
+        // An object that a client has `PUT` is keyed by its path without the leading slash.
         prefixes.extend(typed.strip_prefix('/').map(str::to_owned));
         Self {
             routes,
@@ -67,7 +68,7 @@ impl<'a> UsageCounter<'a> {
     /// Returns the non-overlapping key prefixes to scan. The caller must pass each object under them to [`Self::add`].
     pub fn ranges(&self) -> Vec<String> {
         let mut ranges = self.prefixes.clone();
-        // A mirror's blobs, and its files from other servers, lie below other prefixes than their paths.
+        // Scan all responses, because a mirror's blobs and its files from other servers are not keyed by the path that clients request.
         if self.routes.has_mirror() && ranges.iter().any(|range| is_response(range)) {
             ranges.extend(SCHEMES.map(str::to_owned));
         }
@@ -117,12 +118,13 @@ impl<'a> UsageCounter<'a> {
         }
         let Some(matched) = matched else { return };
         let repository = mirror.and_then(|mirror| mirror.preset.repository(&url[owner.base..]));
-        // From the last letter of a repository's name, so that the row has all segments of that name.
+        // Start the search for the slash that ends the row's prefix at the last letter of the repository name, because the name itself may
+        // contain slashes.
         let start = repository.map_or(owner.base, |name| owner.base + name.len() - "x/".len());
         let package = mirror
             .filter(|_| repository.is_none())
             .and_then(|mirror| package_of(mirror.preset, url, owner));
-        // A longer prefix asks for the paths below it.
+        // Group by package, unless the requested prefix reaches below the mirror's root. Such a prefix is broken down by path.
         let row = package
             .as_deref()
             .filter(|_| matched <= owner.base)
@@ -167,8 +169,8 @@ impl<'a> UsageCounter<'a> {
         UsageSurvey { rows, labels, blobs: blobs.collect(), names: self.names }
     }
 
-    /// Matches the requested prefix against a mirror's `url` on a non-origin server. Returns the length of the matched part of `url`, or
-    /// `None` if it does not match.
+    /// Matches the requested prefix against a `url` that a mirror fetched from a server other than its origin. Returns the length of the
+    /// matched part of `url`, or `None` if it does not match.
     fn match_on_other_server(&self, owner: KeyOwner<'_>, url: &str) -> Option<usize> {
         let wanted = self.below_mirrors[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
         let server = owner.route.path_for_other_server(&url[..owner.base])?;
@@ -245,8 +247,8 @@ fn up_to_slash(text: &str, start: usize) -> &str {
     slash.map_or(text, |slash| &text[..=start + slash])
 }
 
-/// Returns the prefix under which a response is reported: its URL through the first slash after offset `max(matched, start)`. The query may
-/// hold secrets, so it is left out unless the `matched` bytes include it.
+/// Returns the prefix of the report row for a response: its URL through the first slash after offset `max(matched, start)`. `matched` is
+/// the length of the prefix that the user asked for. The query may hold secrets, so it is left out unless that prefix includes it.
 fn row_of<'k>(key: &'k str, url: &'k str, matched: usize, start: usize) -> &'k str {
     let path = url.split('?').next().unwrap_or(url);
     let start = start + usize::from(path.as_bytes().get(start) == Some(&b'/'));

@@ -71,7 +71,7 @@ impl LargestPrefixes {
                 }
                 true
             });
-            // Otherwise each group in turn could keep a table of the full size.
+            // Free the spare capacity. Otherwise every group could retain a table as large as the limit that all groups share.
             prefixes.shrink_to(4 * prefixes.len());
         }
     }

@@ -1,11 +1,11 @@
-//! What takes the space of a cache: bytes and objects by route and by the next segment of their paths.
+//! Reports a cache's disk usage in bytes and objects, grouped by route and by the path segment that follows a given prefix.
 //!
 //! ```text
 //! keys with sizes --> UsageCounter --> UsageSurvey --+--> UsageReport
 //!                         surveys of other members --+
 //! ```
-//! A mirror's blob has a digest as its key, and counts for the first of the names that lead to it. In a cluster, name and blob lie
-//! on different members, so they only meet in [`UsageReport::of`].
+//! A mirror's blob is keyed by its digest, so it is attributed to the first report row with a URL that refers to it. In a cluster, the
+//! URL's entry and the blob may be on different members, so they are only matched up in [`UsageReport::of`].
 mod counting;
 mod largest;
 mod report;

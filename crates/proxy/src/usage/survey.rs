@@ -5,7 +5,7 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of rows that can be asked for.
+/// Maximum number of rows that a caller can request in a usage report.
 pub const MAX_ROWS: usize = 1000;
 
 /// Stored bytes and objects.
@@ -73,15 +73,16 @@ pub struct UsageSurvey {
     pub(super) names: Vec<BlobName>,
 }
 
-/// A blob's usage: `(blob ID, bytes, objects, fallback label index)`. The fallback label applies if no cached URL refers to the blob. If it
-/// is `None`, such a blob is not counted. A tuple keeps the JSON short.
+/// A blob's usage: `(blob ID, bytes, objects, fallback label index)`. If no cached URL refers to the blob, it is counted in the report row
+/// with the fallback label, or not at all if that label is `None`. A tuple keeps the JSON short.
 pub(super) type BlobAmount = (u64, u64, u64, Option<usize>);
 /// A reference from a cached URL to a blob: `(blob ID, blob length, label index)`.
 pub(super) type BlobName = (u64, u64, usize);
 
 impl UsageSurvey {
-    /// Keeps only the `max_rows` largest rows, blobs and blob references. Route totals are preserved, except for blobs that are counted
-    /// only through a reference.
+    /// Shrinks the survey to its `max_rows` largest rows, blobs and blob references. Dropped rows and blobs are added to summary rows, so
+    /// route totals do not change. The exception is a blob without a fallback label, which goes uncounted if it or its reference is
+    /// dropped.
     pub fn shorten(&mut self, max_rows: usize) {
         let mut rows: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         self.blobs.sort_unstable_by_key(|(_, bytes, ..)| Reverse(*bytes));

@@ -10,7 +10,8 @@ use crate::inventory::{Artifact, MissingMember, MissingReason};
 use crate::keep::versions_of;
 use crate::service::Artifacts;
 
-/// Maximum number of scans of the caches for one name, if other commands change its keeps during each.
+/// Maximum number of cache scans for one artifact name. A scan is repeated if a concurrent command has changed which of the artifact's
+/// files are kept.
 const MAX_SCANS: usize = 4;
 
 /// The kept versions that match an artifact name.
@@ -22,8 +23,8 @@ pub(super) struct KeptSelection {
     pub(super) warnings: Vec<String>,
 }
 
-/// Finds all kept versions that match `typed`. Scans again if their keeps have changed meanwhile, because a version that was kept during
-/// the scan would be exported without its files.
+/// Finds all kept versions that match the user's input `typed`. `beginning` is that input parsed as a name prefix. Repeats the cache scan
+/// if the kept versions change during it, because a newly kept version would be exported without its files.
 pub(super) async fn select(
     artifacts: &Artifacts,
     typed: &str,
@@ -42,14 +43,15 @@ pub(super) async fn select(
     )))
 }
 
-/// Returns the number of files of each kept version that matches `name`. The renewal of a keep does not change the result.
+/// Returns the file count of each kept version that matches `name`. Callers compare two results to detect concurrent changes. Extending the
+/// time for which a version is kept does not count as a change.
 fn kept_file_counts(ledger: &Ledger, name: &ArtifactName) -> Vec<(ItemId, usize)> {
     let held = versions_of(ledger, name).filter(|(_, item)| item.is_held());
     held.map(|(id, item)| (id.clone(), item.files().count())).collect()
 }
 
-/// Returns the name that `typed` stands for, and all stored versions of its repositories. As in other exports, `typed` is treated as a
-/// prefix only if no repository has exactly that name.
+/// Resolves the user's input `typed` to an artifact name. Returns that name, all stored versions of the matching repositories, and the
+/// members that did not respond. Falls back to `beginning`, the input parsed as a prefix, only if no repository has exactly that name.
 async fn scan(
     artifacts: &Artifacts,
     typed: &str,
@@ -57,7 +59,7 @@ async fn scan(
 ) -> Result<(ArtifactName, Vec<Artifact>, Vec<MissingMember>), KeepError> {
     let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
     let mut name = whole.unwrap_or_else(|| beginning.clone());
-    // In the cache, its tag may lead to a version that is not kept.
+    // Search all versions of the repository, because the cached tag may point to a version other than the kept one.
     let repository = ArtifactName { version: None, ..name.clone() };
     let (mut stored, mut missing) = artifacts.find(&repository).await?;
     if stored.is_empty() && beginning.is_beginning && !name.is_beginning {
@@ -75,7 +77,7 @@ pub(super) fn select_from_stored(
     stored: &[Artifact],
 ) -> KeptSelection {
     let mut selection = KeptSelection::default();
-    // An image has a row for each tag, and travels once with all of them.
+    // `stored` lists an image once per tag. Merge those entries, so that the image is exported once with all its tags.
     let mut kept = BTreeMap::<ItemId, Artifact>::new();
     for artifact in stored {
         let id = item_of(artifact);
@@ -162,11 +164,13 @@ fn platform_of_index(
     Some(platform)
 }
 
-/// Restricts `artifact` to its kept files, platforms and signatures, excluding those that clients have only pulled.
+/// Restricts `artifact` to the files, platforms and signatures that are kept (protected from eviction). Content that is cached only because
+/// a client pulled it is excluded.
 fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     if artifact.name.kind.is_hub() {
         for file in artifact.files.iter_mut().filter(|file| !file.is_kept) {
-            // After a purge or a partial import, a chosen file is not kept either. Its model must not look complete.
+            // Do not mark a `NeverFetched` file as deliberately omitted. It may be a selected file that is not kept because of a purge or a
+            // partial import, and the model must not look complete without it.
             if file.missing != Some(MissingReason::NeverFetched) {
                 file.missing = Some(MissingReason::NotChosen);
             }
@@ -185,7 +189,8 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     let (kept, others): (Vec<_>, Vec<_>) =
         files.partition(|file| file.is_kept || attached.contains(&file.name));
     artifact.files = kept;
-    // Likewise for a layer, unless it may belong to a further platform, which a client has begun to pull.
+    // Retain missing layers, so that the image does not look complete. Skip this for a multi-platform image, where they may belong to
+    // another platform that a client has only begun to pull.
     if artifact.name.kind.has_blobs() && artifact.platforms.len() <= 1 {
         artifact.files.extend(others.into_iter().filter(|file| file.missing.is_some()));
     }
@@ -204,7 +209,7 @@ fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
         versions.find(|id| ledger.item(id).is_some_and(Item::is_held))
     };
     artifact.fallback_for.clear();
-    // The ledger does not know the tags of a version whose record is yet to be made.
+    // Use the cached tags only if the version has no record yet, because the ledger does not know its tags until then.
     let id = item_of(artifact);
     let is_recorded = ledger.item(&id).is_some_and(Item::is_recorded);
     artifact.pointers.retain(|tag| !is_recorded && target(tag).is_none());

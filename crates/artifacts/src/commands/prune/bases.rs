@@ -1,5 +1,5 @@
-//! Finds the base model versions that adapters depend on. `prune` must retain such a commit even if no tag points to it. Remote code needs
-//! no such check, because it always follows `main`.
+//! Finds the base model commits that adapters (fine-tuned models) depend on. `prune` must retain such a commit even if no tag points to it.
+//! Code that a model loads from another repository needs no such check, because it always comes from `main`.
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::ItemId;
@@ -54,7 +54,8 @@ impl Artifacts {
     }
 }
 
-/// Reduces `model` to its stored or kept adapter configuration files. Returns `None` if it has none, and so is not an adapter.
+/// Drops all files from `model` except adapter configurations that are stored, or that were kept but are lost. Returns `None` if no file
+/// remains, which means that the model is not an adapter.
 fn as_adapter(mut model: Artifact) -> Option<Artifact> {
     model.files.retain(|file| {
         is_adapter_config(&file.name)

@@ -1,4 +1,4 @@
-//! The JSON of `POST /api/prune`.
+//! The JSON request and response of `POST /api/prune`.
 use serde::{Deserialize, Serialize};
 
 use crate::inventory::MissingMember;
@@ -62,13 +62,13 @@ pub enum PruneReason {
     Old,
     /// A branch or tag points to the version.
     Tag,
-    /// The version is kept for a lock file.
+    /// The version is protected from eviction because a lock file lists it.
     Lock,
     /// A remaining adapter model uses the version as its base.
     Needed,
     /// The configuration of a remaining adapter model is unreadable, so the adapter may need this version.
     UnknownNeeds,
-    /// The version is kept for an unknown reason, so a lock file may need it.
+    /// The version is protected from eviction, but the ledger does not say on whose behalf. It is retained in case a lock file needs it.
     UnknownHold,
     /// A concurrent command is using or has changed the version.
     Command,
@@ -76,7 +76,7 @@ pub enum PruneReason {
     Newest,
     /// The version is the package's highest release, which clients install by default.
     Highest,
-    /// The version is the last remaining one of a model imported from a local folder. Without it, requests for the model's name would go to
+    /// The version is the last one of a model imported from a local folder. If it were removed, requests for the model's name would go to
     /// the origin, which could serve a different model.
     LastOwn,
     /// A client has pulled the version within the `unused_for_ms` period.
@@ -87,6 +87,6 @@ pub enum PruneReason {
     UnknownPulls,
     /// The package's index page is unreadable, so a tag may point to the version.
     UnknownTags,
-    /// A member is unreachable, and only that member may know that the version is tagged or was recently pulled.
+    /// The version is retained because an unreachable member may be the only one to know of a tag or a recent pull.
     MemberAway,
 }

@@ -1,4 +1,4 @@
-//! `prune`: removes old versions, by their count or their last pull.
+//! The `prune` command, which removes all but the newest versions, or the versions that have not been pulled recently.
 //!
 //! ```text
 //! survey (the facts) --> rules (a pure decision) --> the plan of a removal --> one change, which the ledger checks again
@@ -129,7 +129,8 @@ impl Artifacts {
     ) -> Result<PruneReport, KeepError> {
         let planner = Arc::clone(pruning);
         let planning = self.with_inventory(move |inventory| {
-            // A member can fail at any question, so only the end shows whether the plan holds.
+            // A member may stop responding midway, after decisions that assumed all members were reachable. Plan again if a member is
+            // missing at the end.
             let planned = planner.plan(inventory)?;
             if inventory.lacks_member() { planner.plan(inventory) } else { Ok(planned) }
         });
@@ -139,7 +140,7 @@ impl Artifacts {
         let freed_bytes = freed_bytes(&ledger.read(), &plan, &items);
         let removed = pruning.request.remove;
         if removed && !items.is_empty() {
-            // A member that is away may have other names for the blobs.
+            // Defer freeing the blobs while a member is unreachable, because that member may store other URLs that refer to them.
             let unnamed_blobs = if missing_members.is_empty() {
                 BTreeSet::new()
             } else {
@@ -165,7 +166,8 @@ impl Pruning {
         let (hubs, others): (Vec<_>, Vec<_>) =
             inventory.kinds().into_iter().partition(|kind| kind.is_hub());
         let mut needed = NeededBases::new();
-        // A base that stays may be an adapter itself. Each round spares more versions, so they end.
+        // Repeat until no new base model is found, because a retained base may itself be an adapter that needs a base. The loop ends
+        // because the retained set only grows.
         loop {
             let (plan, rows) = self.add_kinds(PrunePlan::default(), inventory, &hubs, &needed)?;
             let known = needed.len();
@@ -197,7 +199,7 @@ impl Pruning {
                     return Err(PruneReason::MemberAway);
                 }
                 let cutoff = |coverage: &PullCoverage| coverage.cutoff_ms(length_ms, &self.members);
-                // `None` is the least, so one member that cannot tell decides.
+                // Take the earliest cutoff. `None` sorts first, so the cutoff is unknown if any member cannot determine it.
                 coverages.iter().map(cutoff).min().flatten().ok_or(PruneReason::UnknownPulls)
             });
             let rules = PruneRules { keep_last: self.request.keep_last, cutoff_ms, recent_ms };

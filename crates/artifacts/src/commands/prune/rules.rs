@@ -11,8 +11,8 @@ pub(super) struct PruneRules {
     pub(super) recent_ms: u64,
 }
 
-/// How a version came to be stored, from lowest to highest priority. When `keep_last` counts the versions newer than a given one, it
-/// ignores versions of lower priority.
+/// How a version came to be stored, from lowest to highest priority. Under the `keep_last` rule, a version can be displaced only by newer
+/// versions of the same or higher priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum VersionFirmness {
     PartlyPulled,
@@ -21,7 +21,7 @@ pub(super) enum VersionFirmness {
     Kept,
 }
 
-/// What the rules know about a version.
+/// The facts about one version from which the prune rules decide whether to remove it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionFacts {
     /// A reason to retain the version regardless of the rules, such as a tag that points to it.
@@ -108,8 +108,8 @@ impl PruneRules {
     }
 }
 
-/// Returns the age sort keys, oldest first, of the versions that count towards `keep_last` when judging a version with the priority
-/// `firmness`. Versions of lower priority never count, and incomplete versions count only against partly pulled ones.
+/// Returns the sorted age keys of the versions that compete for the `keep_last` places with a version of priority `firmness`. A competitor
+/// needs at least that priority. It must also be complete, unless `firmness` is `PartlyPulled`.
 fn competing_age_keys(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let rivals = versions.iter().filter(|version| {
         version.firmness >= firmness

@@ -45,7 +45,7 @@ impl PruneSurvey<'_> {
         }
         let versions = distinct_versions(artifacts);
         let rows = self.judge_with(&versions, tags.clone(), None);
-        // Pages are long, so they are read only if they can matter.
+        // npm metadata pages are large, so read their `dist-tags` only if a version would otherwise be removed.
         if !artifacts.iter().any(is_npm) || !rows.iter().any(|(_, row)| row.remove) {
             return rows;
         }
@@ -144,7 +144,8 @@ impl PruneSurvey<'_> {
         let is_held_as_paths =
             firmness != VersionFirmness::Kept && artifact.files.iter().any(|file| file.is_kept);
         let is_own_model = item.is_some_and(Item::is_own);
-        // The tags of keeps and imports are in the ledger. Those of other versions are only in the caches.
+        // An unreachable member matters only for versions that were merely pulled, because their tags exist only in the caches. The tags of
+        // kept and imported versions are in the ledger.
         let doubt = if may_be_locked || is_held_as_paths {
             Some(PruneReason::UnknownHold)
         } else {
@@ -190,7 +191,7 @@ fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
             versions.extend(artifact.item_id().map(|id| (id, artifact)));
         }
     }
-    // As for clients, any release is higher than a pre-release.
+    // Sort every release above all pre-releases, as package clients do.
     if artifacts.iter().any(is_npm) {
         versions.sort_by_cached_key(|(_, artifact)| {
             let version = semver::Version::parse(revision_of(artifact)).ok()?;

@@ -38,7 +38,8 @@ impl StemCensus {
     pub(super) fn current_versions(&self) -> Vec<ReplicaSources<'_>> {
         let mut versions = self.versions();
         versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
-        // A key leads either to a response or to variants.
+        // A key has either one response or a set of `Vary` variants, never both. The best version of each key decides which form is
+        // replicated.
         let mut varies = BTreeMap::new();
         let mut current = BTreeMap::new();
         for sources in versions {

@@ -1,4 +1,4 @@
-//! Counts the durable replicas of a command's files, before its commit.
+//! Checks that a command's files have enough replicas on disk before the command commits.
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,8 @@ impl Replicator {
             .map(|stored| (stored.stem, FileParts::default()))
             .collect();
         for stored in required.iter().flat_map(|file| stored_parts(file)) {
-            // The census cannot tell an empty body from a name.
+            // Do not require the body of an empty file, because a replica listing cannot distinguish an empty body from a bodiless URL
+            // mapping.
             needed.insert(
                 stored.stem,
                 FileParts {
@@ -137,8 +138,8 @@ impl Replicator {
     }
 }
 
-/// Encodes a lease ID as a keep name, so that one list of names can select both keeps and leases for replication. The name starts with a
-/// control character, so it cannot collide with a real keep.
+/// Encodes a lease ID as a name, so that one list of names can select both kept artifacts and running commands' leases for replication. The
+/// name starts with a control character, so it cannot collide with the name of a kept artifact.
 pub(in crate::keep) fn lease_name(lease: LeaseId) -> String {
     format!("\u{1}{}", lease.0)
 }

@@ -7,7 +7,7 @@ use super::census::StemCensus;
 use super::replicator::Replicator;
 use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream, StemHolding, ask};
 
-/// Why a member neither lists nor sends its replicas for now.
+/// The error message with which a member refuses to list or send its replicas while it may have missed a purge.
 const IN_DOUBT: &str = "it may have missed a purge";
 
 impl Replicator {

@@ -19,8 +19,8 @@ struct ImportPlaces {
 }
 
 impl Replicator {
-    /// Decides which members receive an import's files. Kept and leased files go to the voters assigned to their replicas. Each file in
-    /// `unkept` gets one copy in the remaining space, provided that all of them fit.
+    /// Decides which members receive an import's files. Files protected from eviction go to the voters assigned to their replicas. Each
+    /// evictable file in `unkept` gets one copy in the remaining space, provided that all such files fit.
     pub(in crate::keep) async fn import_placement(
         &self,
         unkept: Vec<File>,
@@ -48,7 +48,8 @@ impl Replicator {
             }
             Placement::new(wanted, voters, 1)
         };
-        // A cache evicts before it is full, so no voter is filled further than need be.
+        // Try half of each voter's capacity, then three quarters, and then all of it. A cache starts to evict before it is full, so use the
+        // lowest level that fits.
         let placing = move || (2..=4).map(filling).find(|placement| placement.unplaced_bytes == 0);
         spawn_blocking(placing).await.ok()?
     }

@@ -1,7 +1,8 @@
-//! The replicas of kept files in a cluster.
+//! Replicates kept (eviction-protected) files across a cluster.
 //!
-//! Each member compares what all hold with the placement, fetches what it lacks, and gives up what is safe elsewhere. The same pass serves
-//! a new keep, a join, a lost disk and a removal.
+//! In a replication pass, each member compares the replicas that all members store with the replicas assigned to them. It fetches the ones
+//! that it lacks, and releases surplus copies that are safely stored elsewhere. The same pass handles newly kept files, a new member, a
+//! lost disk and a member's removal.
 //!
 //! | file | job |
 //! |---|---|

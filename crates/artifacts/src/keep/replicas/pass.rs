@@ -35,7 +35,8 @@ struct PassBatch<'a> {
     replicator: &'a Replicator,
     /// The IDs of the other members that have listed their replicas for this batch.
     others: &'a [u64],
-    /// The members that have flushed their replicas to disk since listing them. Filled on first use.
+    /// The members that have flushed their caches since they reported their replicas, so that those replicas are known to be durable.
+    /// Filled on first use.
     flushed: OnceCell<Vec<u64>>,
     /// When this member began to ask the others for their replica listings.
     began: Instant,
@@ -43,8 +44,8 @@ struct PassBatch<'a> {
 }
 
 impl Replicator {
-    /// Runs one replication pass: fetches missing replicas and releases surplus ones. Covers the keeps and leases in `names`, or all if
-    /// `None`. Adds the time spent on planning and listing to `listing`.
+    /// Runs one replication pass: fetches missing replicas and releases surplus ones. `names` selects the kept artifacts and leases whose
+    /// files to process, and `None` selects all. The time spent on assigning and listing replicas is added to `listing`.
     pub(in crate::keep) async fn run_pass(
         &self,
         names: Option<&[String]>,
@@ -83,7 +84,7 @@ impl Replicator {
             while let Some(outcome) = work.next().await {
                 report.add(outcome.unwrap_or(unsettled));
             }
-            // A long pass shows what is still missing.
+            // Update the reported shortages after a slow batch, so that they stay current during a long pass.
             if began.elapsed() > CENSUS_LIFETIME {
                 self.update_shortages().await;
             }
@@ -99,8 +100,8 @@ impl Replicator {
         report
     }
 
-    /// Recomputes each keep's replica shortage from its least replicated file. A non-voting member does not count replicas, and copies the
-    /// result from a voter.
+    /// Recomputes the replica shortage of each kept artifact or path from its least replicated file. A non-voting member does not count
+    /// replicas, and copies the result from a voter.
     pub(in crate::keep) async fn update_shortages(&self) {
         let copy = &self.ledger.copy;
         let mut short = BTreeMap::new();
@@ -194,7 +195,8 @@ impl PassBatch<'_> {
                 }
             }
         }
-        // The slices of a running import wait for their head, and a copy that has failed goes on with its own.
+        // Drop replaced slices only if no command is running and no copy has failed. A running import stores its slices before their
+        // headers, and a failed copy resumes from the slices that it has stored.
         let ledger = &replicator.ledger.copy;
         let is_settled = || !report.is_unsettled && ledger.read().leases().is_empty();
         if census.current_versions().iter().any(|sources| sources[0].1.parts().end > 1)
@@ -208,13 +210,14 @@ impl PassBatch<'_> {
         }
         let _placing = replicator.placing.read().await;
         let placement = replicator.placement();
-        // An older census may name a holder that relies on this member by now.
+        // Release copies only if the replica listing is recent and this member's assignment is unchanged. An older listing may show a copy
+        // that another member has since released, relying on this member's copy.
         let is_current = self.ended.elapsed() < CENSUS_LIFETIME
             && placement.assigned_extents(stem, me) == duties;
         let is_awaited = census.0.values().all(|holding| holding.replicas.is_empty())
             && !ledger.read().is_held(&stem.into());
         if is_current && is_awaited {
-            // Any member may yet have to store it for a command, so none releases it.
+            // A running command has yet to store this file, and may store it on any member. No member therefore marks it as released.
             report.has_changed |= replicator.claims().write().retained.remove(stem).is_some();
         } else if is_current {
             let needed = self.release_surplus(stem, &census, &placement).await;
@@ -253,7 +256,8 @@ impl PassBatch<'_> {
                 && has(&others, *part)
         };
         let parts: Vec<_> = model.parts().filter(is_due).collect();
-        // The rest of the version that this member has may be on one that is away.
+        // Do not replace the local version with an older or incomplete one. The local version may only look incomplete because its other
+        // slices are on an unreachable member.
         if parts.is_empty()
             || same.is_empty()
                 && former.is_some_and(|replica| !is_whole(sources) || replica.time > model.time)
@@ -283,7 +287,8 @@ impl PassBatch<'_> {
         let disks = self.replicator.disks();
         let holding = census.0.get(&me)?;
         let current = census.current_versions();
-        // Full members could otherwise wait for each other's room.
+        // A full member releases a slice as soon as one assigned member has it. If it waited for all of them, full members could deadlock,
+        // each waiting for the other to free space.
         let is_full = disks.kept_bytes() > disks.keep_limit();
         let share = placement.assigned_bytes(stem, me);
         let mut needed = None;
@@ -358,7 +363,7 @@ impl PassBatch<'_> {
                 lacks_room: placement.lacks_room(stem),
             });
         let stems = &mut self.replicator.state.lock().short_stems;
-        // Another pass may have counted later.
+        // Do not overwrite a more recent count from a concurrent pass.
         if stems.get(stem).is_none_or(|(_, counted)| *counted <= self.began) {
             stems.insert(stem.to_owned(), (shortage, self.began));
         }

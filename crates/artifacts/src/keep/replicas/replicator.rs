@@ -21,8 +21,8 @@ use crate::ledger::SiteLedger;
 use crate::placement::{MemberClaims, Placement, Voter, VoterPresence, WantedStems};
 use crate::units::human_bytes;
 
-/// Timeout for asking a member for its capacity. Also limits how long a starting member with a non-empty cache waits for the cluster's
-/// key-hashing secrets.
+/// Timeout for asking a member for its capacity. Also limits how long a member that starts with a non-empty cache waits for the secrets
+/// with which the cluster hashes credentials into cache keys.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a new member waits at startup for the cluster's shared secrets, which are used to hash credentials into cache keys. After a
@@ -69,8 +69,8 @@ pub(super) struct ReplicatorState {
 }
 
 impl Replicator {
-    /// Creates the replicator. First exchanges the secrets for hashing credentials into cache keys with the other members, so that all
-    /// derive the same keys. Returns `None` on a standalone node.
+    /// Creates the replicator, or returns `None` on a standalone node. First exchanges secrets with the other members, so that all members
+    /// hash credentials into the same cache keys.
     pub(in crate::keep) async fn start(members: &Arc<KeepMembers>) -> Option<Arc<Self>> {
         let stem_locks = (0..STEM_LOCKS).map(|_| tokio::sync::Mutex::new(None)).collect();
         let replicator = Self {
@@ -88,7 +88,8 @@ impl Replicator {
         let learning = async {
             while knows_none() {
                 replicator.exchange_offers().await;
-                // A member that is starting makes no offer, so those that start together must not all wait.
+                // The member that joined first does not wait for secrets. A starting member sends none, so members that start together
+                // would otherwise all wait for each other.
                 let members = replicator.cluster.members().into_iter();
                 let members = members.filter_map(|member| replicator.cluster.member(member));
                 let earliest = members.min_by_key(|member| member.joined);
@@ -107,7 +108,7 @@ impl Replicator {
         Some(Arc::new(replicator))
     }
 
-    /// The keeps that lack replicas, by name.
+    /// Returns the replica shortage of each kept artifact or path that has one, by name.
     pub(in crate::keep) fn shortages(&self) -> Arc<BTreeMap<String, ReplicaShortage>> {
         self.state.lock().short_keeps.clone()
     }
@@ -257,7 +258,7 @@ impl Replicator {
         KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
     }
 
-    /// Computes which voters should store each kept or leased file, followed by the additional files in `further`. Uses the highest
+    /// Computes which voters should store each kept or leased file. The additional files in `further` are placed last. Uses the highest
     /// `--copies` setting among the voters.
     async fn compute_placement(&self, further: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();

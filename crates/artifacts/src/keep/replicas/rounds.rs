@@ -32,7 +32,8 @@ impl Replicator {
     pub(in crate::keep) async fn fetch_share(&self) {
         let mut progress = Instant::now();
         while progress.elapsed() < SHARE_TIMEOUT {
-            // A pass finds nothing missing if it knows no keeps or hears no holders.
+            // Trust the pass only if this member is up to date and can reach another member. A pass would wrongly find nothing missing if
+            // it did not know the kept files or their replicas.
             let hears_others =
                 !self.other_members().is_empty() || self.cluster.members().len() == 1;
             let is_current = hears_others && self.cluster.ready(POLL_TIMEOUT).await;
@@ -97,8 +98,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Runs replication passes on all reachable members, in rounds, until there is no more progress. Returns the last round's reports, by
-    /// member ID.
+    /// Runs replication passes on all reachable members, in rounds, until there is no more progress. `names` restricts the passes to some
+    /// kept artifacts or leases, and `leaving` is a member to move replicas away from. Returns the last round's reports, by member ID.
     pub(in crate::keep) async fn run_rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,
@@ -111,7 +112,8 @@ impl Replicator {
             let mut members = self.other_members();
             members.push(self.cluster.id());
             reports.clear();
-            // Also those that are done are asked again, so that they go on leaving the member out.
+            // Also poll the members that have finished, because each poll restarts the timer that excludes the leaving member from replica
+            // assignment.
             while members.iter().any(|id| !reports.contains_key(id)) {
                 let asked = members.drain(..).map(|id| async move {
                     let names = names.map(<[_]>::to_vec);

@@ -1,7 +1,7 @@
 //! [`CheckLog`]: when each stored copy of a kept object was last verified as intact.
 //!
-//! The file is a list of records, and the last record for a copy wins. It has no checksums and is never synced, because after a lost or
-//! damaged record the copy is still verified again, either immediately or within the usual interval.
+//! The file is a list of records, and the last record for a copy wins. The file needs no checksums and is never synced: if a record is lost
+//! or damaged, the copy is simply verified again, either immediately or within the usual interval.
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ impl CheckLog {
         self.times.retain(|copy, _| copies.contains(copy));
     }
 
-    /// Appends the new checks, or replaces the file once most of it is outdated. Cancel-safe.
+    /// Appends the unsaved check times to the log file, or rewrites the file once most of its records are outdated. Cancel-safe.
     pub(super) async fn save(&mut self) {
         let has_failed = self.saved_bytes.is_none() && !self.times.is_empty();
         if self.unsaved.is_empty() && !has_failed {
@@ -88,7 +88,7 @@ impl CheckLog {
         let records = self.times.iter().flat_map(|(copy, time)| encode(*copy, *time));
         let temporary = self.path.with_extension("new");
         if let Err(error) = fs::write(&temporary, records.collect::<Vec<u8>>()).await {
-            // The written part would take the last free space of the data folder.
+            // Remove the partial file. If the disk is full, it would occupy the data folder's last free space.
             drop(fs::remove_file(temporary).await);
             return Err(error);
         }

@@ -1,5 +1,5 @@
-//! Reads kept files back from the disks, so that damage is found while a sound replica exists. The cache drops a damaged object, and the
-//! [watch](mod@super::watch) then reports and mends that like any other loss.
+//! Verifies kept (eviction-protected) files by reading them from disk, so that damage is found while an intact replica still exists. The
+//! cache drops a damaged object. The [watch](mod@super::watch) task then reports and repairs it like any other lost file.
 //!
 //! | file | job |
 //! |---|---|

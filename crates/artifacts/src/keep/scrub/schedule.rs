@@ -6,8 +6,8 @@ const CHECK_INTERVAL: Duration = Duration::from_hours(14 * 24);
 /// Time limit for one round of background disk verification. A round starts no further file after this time, so that the next round can
 /// pick up new files without waiting for a long backlog.
 pub(in crate::keep) const MAX_ROUND_TIME: Duration = Duration::from_hours(1);
-/// The scrub rate in bytes per second while clients are active, unless the amount of kept data requires more. Doubling it raises the p99
-/// latency of cache hits by 10%.
+/// The scrub rate in bytes per second while clients are active. The scrubber reads faster if it could not otherwise verify all kept data in
+/// time. Doubling this rate raises the p99 latency of cache hits by 10%.
 const BUSY_BYTES_PER_SEC: u64 = 4 << 20;
 /// While clients are active, the scrubber uses at most `1 / BUSY_TIME_DIVISOR` of the combined time of all disks.
 const BUSY_TIME_DIVISOR: u32 = 10;
@@ -29,8 +29,8 @@ pub(super) struct ScrubPace {
 }
 
 impl ScrubPace {
-    /// Returns how long to sleep after a read of `bytes` that lasted `took`. A busy disk makes reads slower, and so lengthens the pauses
-    /// too.
+    /// Returns how long to sleep after a read of `bytes` that lasted `took`. `has_clients` says whether clients are active, which adds a
+    /// rate limit. A busy disk makes reads slower, and so lengthens the pauses too.
     pub(super) fn delay_after_read(
         self,
         took: Duration,
@@ -40,7 +40,7 @@ impl ScrubPace {
         if !has_clients {
             return took;
         }
-        // Twice what the interval needs, because the node may be down, and the disk may be slower.
+        // Read fast enough to verify everything in half the check interval. The margin allows for downtime and for a slow disk.
         let rate = BUSY_BYTES_PER_SEC.max(self.kept_bytes / (CHECK_INTERVAL.as_secs() / 2));
         let for_rate = Duration::from_micros(bytes.max(MIN_STEP_BYTES) * 1_000_000 / rate);
         (took * BUSY_TIME_DIVISOR / self.disks.max(1)).max(for_rate).saturating_sub(took)

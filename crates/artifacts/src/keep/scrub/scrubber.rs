@@ -27,8 +27,8 @@ const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(2);
 /// Time limit for one request to verify objects on disk. When the limit is reached, the node responds with a cursor from which to resume,
 /// so that the request does not time out.
 const MAX_REQUEST_TIME: Duration = Duration::from_secs(3);
-/// Maximum number of unreadable objects that one scrub round drops. With more, the round drops none, because the disk fault may be
-/// temporary. Also limits the read retries of one on-demand verification.
+/// Maximum number of unreadable objects that one scrub round drops. If more are unreadable, the round drops none, because the cause may be
+/// a temporary disk fault instead of bad sectors. Also limits the read retries of one on-demand verification.
 const MAX_BAD_SECTORS: usize = 16;
 /// Maximum number of attempts to verify one key on demand. A retry is needed if the object is moved, or replaced by a spare copy, during
 /// the check.
@@ -265,7 +265,7 @@ impl Scrubber {
             match outcome {
                 Ok(StepOutcome::Sound(_)) => {}
                 Ok(StepOutcome::Damaged | StepOutcome::Gone) => break,
-                // The next objects may lie on another disk.
+                // Continue the round after an I/O error, because the next objects may be on a healthy disk.
                 Err(CacheError::Io { .. }) => {
                     round.unreadable.truncate(MAX_BAD_SECTORS);
                     round.unreadable.push(object);
@@ -396,7 +396,7 @@ mod tests {
 
     const STEM: &str = "stem";
 
-    /// A scrubber whose objects are kept, and lie beyond the end of a cache file that was cut off.
+    /// Creates a scrubber with `objects` kept objects, and makes them unreadable by truncating the cache file.
     async fn with_unreadable(objects: usize) -> (Scrubber, TempDir) {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("cache");
