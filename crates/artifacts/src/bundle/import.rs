@@ -434,7 +434,7 @@ impl Import {
         destination: &ImportDestination,
     ) -> Result<bool, TransferError> {
         let request = self.request(destination)?;
-        // Other members may have a body of the ledger that its holder lacks, sound or damaged.
+        // If the ledger already listed the key, go on even if the assigned member lacks it: others may have intact or damaged copies.
         if !self.is_stored_at_holder(destination, true).await?
             && !self.known_keys.contains(request.key())
         {
@@ -501,11 +501,11 @@ fn body_destinations(
         let Some(hex) = &file.blob else { continue };
         let mut paths = vec![artifact.path_of(file)];
         if mode == ImportMode::Blobs {
-            // Storing a file that needs no name would open it.
+            // Skip files that are served without a URL mapping, because a blobs-only import must not give clients access to a file.
             if kind.rules().name_fields(artifact, file).is_none() {
                 continue;
             }
-            // Without a SHA-256, a model's file is only found under the path that a client asks for.
+            // Also store the file under `main`, because a file without a SHA-256 is found only under the path that a client requests.
             let branch = straightway_mirrors::HubRequest::MAIN;
             if kind.shape() == ArtifactShape::Model
                 && file.digest.algorithm() != Algorithm::Sha256
