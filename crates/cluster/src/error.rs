@@ -8,11 +8,11 @@ use thiserror::Error;
 use crate::ids::RaftId;
 use crate::store::StoreError;
 
-/// An error of a cluster. Its message says what happened to what, and what to do.
+/// An error from a cluster operation. Its message describes the failure and how to resolve it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ClusterError {
-    /// A file or folder of the data folder could not be used.
+    /// An I/O operation on a file or directory in the data folder failed.
     #[error("cannot {act} {}{}", path.display(), advice_for(source))]
     File {
         /// The operation that failed.
@@ -58,7 +58,7 @@ pub enum ClusterError {
         /// The database's error message.
         reason: String,
     },
-    /// Bytes that are not a valid command, message, ticket or record of this version.
+    /// A command, message, join ticket or record is malformed or has an unsupported version.
     #[error("{what} is not valid: {reason}")]
     Invalid {
         /// The kind of data.
@@ -86,7 +86,7 @@ pub enum ClusterError {
         /// The name of the queue.
         what: &'static str,
     },
-    /// There is no leader, or no majority that answers.
+    /// The cluster has no leader, or a majority of its members is not responding.
     #[error(
         "the cluster has no leader that a majority follows (waited {waited:?}); too few members are running, or they cannot reach each other"
     )]
@@ -126,7 +126,7 @@ pub enum ClusterError {
 }
 
 impl ClusterError {
-    /// Converts an error of the system to [`ClusterError::File`].
+    /// Returns a closure for `map_err` that wraps an I/O error in [`ClusterError::File`]. `act` names the failed operation, such as "open".
     pub(crate) fn file(
         act: &'static str,
         path: impl Into<PathBuf>,
@@ -142,7 +142,7 @@ pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
-/// The end of a message about a failed write in the data folder. Empty unless the folder is full.
+/// Returns the advice to append to a file error's message if the disk is full, or an empty string for any other error.
 pub(crate) fn advice_for(error: &io::Error) -> &'static str {
     if is_disk_full(error) {
         "; the data folder is full, so make room on its disk without deleting the folder's files, and start the node again"

@@ -4,8 +4,8 @@
 //!
 //! The crate does not depend on the cache. The program provides an [`ObjectStore`].
 //!
-//! The log and the catalogue need rkyv's feature `unaligned`. Cargo builds rkyv once for the whole program, with the features that
-//! any crate asks for, so other archives of the program change as well.
+//! The log and the catalogue need rkyv's `unaligned` feature. Cargo unifies features across crates, so depending on this crate also changes
+//! the layout of the program's other rkyv archives.
 #![forbid(unsafe_code)]
 
 pub mod catalogue;

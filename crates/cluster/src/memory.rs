@@ -31,7 +31,7 @@ pub enum Fault {
     /// No fault.
     #[default]
     None,
-    /// There is room for this many more bytes.
+    /// The store accepts only this many more bytes, and then reports that it is full.
     Full(u64),
     /// Each read and write takes this long.
     Slow(Duration),
@@ -117,7 +117,7 @@ impl MemoryStore {
         self.inner.lock().aborted
     }
 
-    /// Number of reads and writes that were held ([`Fault::Held`]) so far.
+    /// Returns the number of reads and writes that [`Fault::Held`] has blocked so far.
     pub fn held(&self) -> u64 {
         self.inner.lock().held
     }

@@ -1,5 +1,5 @@
-//! Limits of commands. They are checked on the same archived bytes when a command is made and when it is applied. So a command that cannot
-//! be applied cannot be proposed either, and every node refuses it alike if a peer proposes it nevertheless.
+//! Size limits for catalogue commands. The same encoded bytes are checked when a command is created and when it is applied, so a node
+//! cannot propose a command that exceeds a limit. If a peer proposes one anyway, every node refuses it in the same way.
 use rkyv::string::ArchivedString;
 use rkyv::vec::ArchivedVec;
 
@@ -27,7 +27,8 @@ pub const MEMBERS: usize = 64;
 pub const TICKETS: usize = 256;
 /// Maximum number of request outcomes that are remembered per node to detect duplicate requests.
 pub const WINDOW: usize = 4096;
-/// Maximum distance between the serial numbers of a node's oldest and newest pending requests.
+/// Maximum distance between the serial numbers of a node's oldest and newest pending requests. It is below `WINDOW`, the number of
+/// remembered outcomes, so that a retry can still be recognized as a duplicate.
 pub const IN_FLIGHT: u64 = WINDOW as u64 / 2;
 /// Maximum length in bytes of an encoded Raft configuration.
 pub const CONF_STATE: usize = 4096;

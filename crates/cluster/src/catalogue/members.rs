@@ -1,4 +1,4 @@
-//! The commands that change members and tickets.
+//! Applies the commands that change the cluster's members and join tickets.
 use std::sync::Arc;
 
 use super::archive::{ArchivedNodeKey, ArchivedStorageId};
@@ -23,7 +23,7 @@ impl CatalogueState {
     pub(super) fn bootstrap(first: &Bootstrap) -> Result<(Self, ChangedRows), ClusterError> {
         let Bootstrap { cluster, conf_state, key, storage, name, addresses, mesh, http } =
             first.clone();
-        // Check the texts with the limits of `MemberChanged`.
+        // Encoding a command checks its size limits, so encode a throwaway `MemberChanged` to validate the name and addresses.
         let changed = MemberChanged { id: 1, name, addresses, mesh, http };
         let request = RequestId::default();
         Command { request, op: Op::MemberChanged(changed.clone()) }.encode()?;
@@ -102,7 +102,8 @@ impl CatalogueState {
             Ok(known) => known,
             Err(refusal) => return Outcome::Refused(refusal),
         };
-        // The node asks again, because the answer was lost. This is allowed even if the ticket has expired meanwhile.
+        // A member that presents its original ticket is retrying after a lost response. Report success again, even if the ticket has since
+        // expired.
         if let Some(member) = &known
             && member.ticket == join.ticket
         {
@@ -119,7 +120,8 @@ impl CatalogueState {
             Some(ticket) => *ticket,
         };
         let id = match known {
-            // A member joins again with another ticket. It keeps its number and role, and the ticket is used up.
+            // An existing member is joining again with a different ticket. The member keeps its ID and role, but consumes one use of the
+            // ticket.
             Some(member) => member.id,
             None => match self.admit(index, join, ticket, effects) {
                 Ok(id) => id,
@@ -131,7 +133,7 @@ impl CatalogueState {
         Outcome::Joined { id }
     }
 
-    /// Finds the member that has both this public key and this log ID. Fails if a member matches only one of the two.
+    /// Finds the member that has both the public key `key` and the Raft log ID `storage`. Fails if a member matches only one of the two.
     fn find_member(
         &self,
         key: NodeKey,

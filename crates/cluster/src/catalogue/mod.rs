@@ -1,7 +1,7 @@
-//! The replicated catalogue: which object each key has, which members hold it, and who is a member.
+//! The replicated catalogue, which records the cluster's members, the object under each key, and the members that store each object.
 //!
-//! Each entry of the log is a [`Command`], read in place. The state machine is in memory and answers all reads, so they never wait for the
-//! disk. redb stores the same rows, written later: after a crash, the log has the rest.
+//! Each Raft log entry is a [`Command`], read without deserializing. The state machine is in memory and answers all reads, so reads never
+//! wait for the disk. The state is written to redb later. After a crash, the log supplies the changes that redb is missing.
 //!
 //! *Knows:* commands, rows, one file. *Does not know:* Raft, sockets, clocks; where an object's bytes are.
 mod archive;
@@ -60,19 +60,19 @@ use self::state::{CatalogueMeta, CatalogueState};
 use crate::error::ClusterError;
 use crate::ids::{ClusterId, NodeKey, ObjectId, RaftId, StorageId};
 
-/// The content of an entry of the log.
+/// The payload of a Raft log entry.
 #[derive(Debug, Clone, Copy)]
 pub enum What<'a> {
     /// The empty entry that a newly elected leader appends.
     Empty,
-    /// A command.
+    /// An encoded catalogue command.
     Command(&'a [u8]),
-    /// The encoded Raft configuration after a change of members. Sort its members before encoding it, because the state must be equal on
-    /// all nodes.
+    /// The encoded Raft configuration after a membership change. Sort the member IDs before encoding, so that all nodes store identical
+    /// bytes.
     Conf(&'a [u8]),
 }
 
-/// One committed entry of the log.
+/// A committed Raft log entry to apply to the catalogue.
 #[derive(Debug, Clone, Copy)]
 pub struct Input<'a> {
     /// The entry's index.
@@ -83,16 +83,16 @@ pub struct Input<'a> {
     pub what: What<'a>,
 }
 
-/// The first member of a new cluster.
+/// The data needed to create a new cluster: its ID, its Raft configuration and its first member.
 #[derive(Debug, Clone)]
 pub struct Bootstrap {
-    /// The cluster.
+    /// The ID of the new cluster.
     pub cluster: ClusterId,
     /// The cluster's first Raft configuration, encoded.
     pub conf_state: Bytes,
     /// The first member's public key.
     pub key: NodeKey,
-    /// The id of the first member's log.
+    /// The ID of the first member's on-disk Raft log.
     pub storage: StorageId,
     /// The first member's name.
     pub name: String,
@@ -109,15 +109,15 @@ pub struct Bootstrap {
 pub struct Installed {
     /// The last log position that the snapshot includes.
     pub mark: CatalogueMark,
-    /// The objects that are absent from the snapshot, whose bodies can be deleted.
+    /// The objects that were in the old catalogue but are not in the snapshot. Their bodies can be deleted.
     pub forget: Vec<ObjectId>,
 }
 
-/// The state and its file, shared by all handles.
+/// The in-memory state and the database, shared by all clones of a `Catalogue`.
 #[derive(Debug)]
 struct Inner {
     state: RwLock<CatalogueState>,
-    /// The database. Locked before `state` by every writer, never by a reader.
+    /// The database. Writers must lock it before they lock `state`. Readers never lock it.
     disk: Mutex<CatalogueDisk>,
     place: DatabaseLocation,
     applied: watch::Sender<u64>,
@@ -191,8 +191,8 @@ impl Catalogue {
     }
 
     /// Applies committed entries in log order. Readers see the changes immediately, and [`Self::write`] later writes them to disk. Returns
-    /// an [`Applied`] for each command, but not for empty entries, Raft configuration changes or already applied entries. If an entry
-    /// fails, the preceding entries stay applied, and the caller must still report their results.
+    /// an [`Applied`] for each newly applied command (empty and configuration entries have none), and the error that stopped the batch, if
+    /// any. Entries before an error stay applied, so the caller must still report their results.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`], if an entry is missing, or of a release that this build does not know, and
@@ -249,8 +249,8 @@ impl Catalogue {
         Ok(meta.applied.index)
     }
 
-    /// Applies one entry to the state in memory. Readers may run in the middle of a command that changes many entries, and see some of the
-    /// changes. The applied index is published after all of them.
+    /// Applies one log entry to the in-memory state. A command that changes many objects releases the lock between steps, so readers may
+    /// see it partly applied. The applied index advances only when the command is complete.
     fn apply_in_memory(
         &self,
         input: &Input<'_>,
@@ -298,7 +298,8 @@ impl Catalogue {
         };
         state.meta.applied = Mark { index, term };
         drop(state);
-        // After a purge of everything, the old index is walked and freed without the lock, so that readers do not wait.
+        // After a full purge, `retired` holds the old index. Collect its object IDs and free it outside the lock, so that readers are not
+        // blocked.
         Ok(done.map(|(mut done, retired)| {
             done.forget
                 .extend(retired.iter().flat_map(EntryIndex::values).map(|entry| entry.object));
@@ -381,7 +382,8 @@ impl Catalogue {
         let Some(state) = disk::load(&db, disk.place())? else {
             return refused("it is empty".into());
         };
-        // After a failure it is not known which of the two files the folder names, so the node must start again.
+        // If this rename fails, either the old or the new database file may be in place. Mark the database as failed, so that the node must
+        // restart.
         disk.place().promote_staging().inspect_err(|error| disk.fail(error))?;
         disk.swap(db);
         let forget = {

@@ -1,4 +1,4 @@
-//! The commands of the log.
+//! The catalogue commands that are replicated through the Raft log.
 use rkyv::with::Map;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -30,9 +30,9 @@ pub struct RequestId {
     pub serial: u64,
 }
 
-/// A reserved value of [`RequestId::boot`] that marks a soft purge, which makes cached data stale instead of deleting it. Real boot
-/// counters start at 1, so the catalogue rejects the request as outdated and stays unchanged. Members still apply the purge to cached data
-/// that the catalogue does not track. Releases without soft purges delete that data instead.
+/// A reserved value of [`RequestId::boot`] that marks a purge as soft: cached data becomes stale instead of being deleted. Real boot
+/// counters start at 1, so the catalogue refuses the request as outdated and keeps its objects. The purge therefore affects only the data
+/// that members cache outside the catalogue. A member whose release has no soft purges deletes that data instead.
 pub(crate) const SOFT_PURGE_BOOT: u64 = 0;
 
 impl ArchivedRequestId {
@@ -106,7 +106,7 @@ macro_rules! kinds {
 kinds!(Op);
 kinds!(ArchivedOp);
 
-/// A condition for a change. An expired object counts as absent.
+/// A precondition that a key's current object must meet for a put or a removal to take effect. An expired object counts as absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub enum Condition {
@@ -191,7 +191,7 @@ pub struct Put {
     pub expires_ms: u64,
     /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
-    /// The proposer's clock, in milliseconds since the Unix epoch. Decides whether the present object has expired.
+    /// The proposer's current time, in milliseconds since the Unix epoch. Used to decide whether the key's existing object has expired.
     pub now_ms: u64,
     /// The precondition.
     pub condition: Condition,
@@ -215,7 +215,7 @@ pub struct Remove {
     pub now_ms: u64,
 }
 
-/// Removes the objects of a key, a prefix or a tag, or all objects.
+/// Removes the objects that match a key, a key prefix or a tag, or removes all objects.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Purge {
@@ -225,12 +225,12 @@ pub struct Purge {
     pub value: String,
 }
 
-/// Reports the object copies that a member has gained or lost. The member lists only objects that are in its catalogue. If an object has no
-/// entry when the command is applied, its body is scheduled for deletion.
+/// Reports the object copies that a member has gained or lost. The member lists only objects that are in its catalogue. If an object has
+/// left the catalogue by the time the command is applied, its body is scheduled for deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Holders {
-    /// The member.
+    /// The member that gained or lost the copies.
     pub node: RaftId,
     /// Objects of which the member has newly stored a copy.
     #[rkyv(with = Map<ObjectIdDef>)]
@@ -249,7 +249,7 @@ pub struct Holders {
 pub struct Expire {
     /// The proposer's clock, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// The objects.
+    /// The objects to remove if they have expired by `now_ms`.
     #[rkyv(with = Map<ObjectIdDef>)]
     pub objects: Vec<ObjectId>,
 }
@@ -260,7 +260,8 @@ pub struct Expire {
 pub struct TicketIssued {
     /// Hash of the ticket's secret.
     pub hash: [u8; 32],
-    /// The proposer's clock. Tickets that have expired by then are dropped.
+    /// The proposer's current time, in milliseconds since the Unix epoch. Applying the command drops the existing tickets that have expired
+    /// by this time.
     pub now_ms: u64,
     /// When the ticket expires, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
@@ -270,7 +271,7 @@ pub struct TicketIssued {
     pub role: Role,
 }
 
-/// Makes the bearer of a ticket a member.
+/// Adds a node to the cluster if it presents a valid join ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Join {
@@ -279,7 +280,7 @@ pub struct Join {
     /// The node's public key.
     #[rkyv(with = NodeKeyDef)]
     pub key: NodeKey,
-    /// The id of the node's log.
+    /// The ID of the node's on-disk Raft log.
     #[rkyv(with = StorageIdDef)]
     pub storage: StorageId,
     /// The node's name.
@@ -290,7 +291,7 @@ pub struct Join {
     pub mesh: Vec<String>,
     /// The address at which the node serves HTTP clients.
     pub http: String,
-    /// The proposer's clock. Decides whether the ticket has expired.
+    /// The proposer's current time, in milliseconds since the Unix epoch. Used to decide whether the join ticket has expired.
     pub now_ms: u64,
 }
 

@@ -26,7 +26,7 @@ pub enum Outcome {
     Purged(u64),
     /// Number of expired objects that were removed.
     Expired(u64),
-    /// The node is a member.
+    /// The node joined the cluster, or was already a member.
     Joined {
         /// The member's ID.
         id: RaftId,
@@ -70,7 +70,7 @@ pub enum Refusal {
     /// The ticket has expired.
     #[error("the ticket has expired; ask for a new one with `straightway cluster ticket`")]
     TicketExpired,
-    /// An existing member has the joining node's public key but a different log ID, so the node has lost its log.
+    /// The joining node has an existing member's public key but a different Raft log ID. This means that the member has lost its log.
     #[error(
         "a member has this node's key but another log, so this node has lost its own; remove that member with \
          `straightway cluster remove`, then join again"

@@ -34,47 +34,48 @@ impl Catalogue {
         self.shared.state.read().meta.cluster
     }
 
-    /// Whether `request` comes from a member and has not been applied or become too old. A request that is proposed twice takes effect only
-    /// once.
+    /// Returns whether `request` can still take effect: its sender is a member, it has not been applied yet, and it is recent enough for
+    /// duplicate detection. A request that is proposed twice takes effect only once.
     pub(crate) fn is_new_request(&self, request: RequestId) -> bool {
         let state = self.shared.state.read();
         state.members.contains_key(&request.node)
             && state.requests.look_up(request) == RequestState::New
     }
 
-    /// The entry of a key, even if it has expired: see [`ObjectEntry::live`].
+    /// Returns the entry for `key`, even if the object has expired. Use [`ObjectEntry::live`] to check for expiry.
     pub fn get(&self, key: &str) -> Option<Arc<ObjectEntry>> {
         self.shared.state.read().index.get(key).cloned()
     }
 
-    /// The entry of an object.
+    /// Looks up a catalogue entry by object ID.
     pub fn by_object(&self, object: ObjectId) -> Option<Arc<ObjectEntry>> {
         self.shared.state.read().index.by_object(object).cloned()
     }
 
-    /// Lists up to `limit` entries whose keys start with `prefix` and sort after `after`, in key order. No command can be applied during
-    /// the call, so request one page at a time.
+    /// Lists up to `limit` entries whose keys start with `prefix` and sort after `after`, in key order. The call holds a lock that blocks
+    /// catalogue updates, so fetch long lists in pages.
     pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<Arc<ObjectEntry>> {
         self.shared.state.read().index.range(prefix, after).take(limit).cloned().collect()
     }
 
-    /// Lists up to `limit` under-replicated entries ([`ObjectEntry::missing`]) whose log index is in `indexes`, in log order.
+    /// Lists up to `limit` entries that are short of replicas ([`ObjectEntry::missing`]), in log order. Only objects that were stored at a
+    /// log index in `indexes` are included.
     pub fn short(&self, indexes: impl RangeBounds<u64>, limit: usize) -> Vec<Arc<ObjectEntry>> {
         self.shared.state.read().index.under_replicated(indexes).take(limit).cloned().collect()
     }
 
-    /// Counts how often an entry's number of missing copies has increased. A changed value means that more entries may need repair. The
-    /// counter restarts when the in-memory index is replaced, for example by a full purge.
+    /// Returns a counter that increases whenever an entry falls further short of its target number of replicas. If the value has changed,
+    /// more entries may need repair. The counter resets when the in-memory index is replaced, for example by a full purge.
     pub fn fell_short(&self) -> u64 {
         self.shared.state.read().index.fell_short()
     }
 
-    /// Number of entries with missing copies.
+    /// Returns the number of entries that are short of their target number of replicas.
     pub fn short_len(&self) -> usize {
         self.shared.state.read().index.under_replicated_len()
     }
 
-    /// At most `limit` objects whose lifetime has ended, for [`Expire`](super::Expire).
+    /// Returns up to `limit` objects that have expired by `now_ms`, to be removed with an [`Expire`](super::Expire) command.
     pub fn expired(&self, now_ms: u64, limit: usize) -> Vec<ObjectId> {
         self.shared.state.read().index.expired(now_ms).take(limit).collect()
     }

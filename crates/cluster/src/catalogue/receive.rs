@@ -24,14 +24,14 @@ const COMMIT_BYTES: usize = 8 << 20;
 pub(super) struct SnapshotSlot {
     pub(super) place: disk::DatabaseLocation,
     pub(super) receiving: Arc<AtomicBool>,
-    /// Keeps the catalogue open and thus locked. Otherwise another process could open the folder, and dropping this guard would delete that
-    /// process's snapshot file.
+    /// Keeps the catalogue open, so that it stays locked against other processes. Without the lock, another process could start receiving a
+    /// snapshot in the same folder, and dropping this guard would delete that process's file.
     pub(super) _open: Arc<dyn Any + Send + Sync>,
 }
 
 impl Drop for SnapshotSlot {
     fn drop(&mut self) {
-        // If removing it fails, the next start removes it.
+        // A warning is enough, because the next startup removes any leftover snapshot file.
         if let Err(error) = self.place.remove_staging() {
             tracing::warn!(%error, "an unused snapshot could not be removed");
         }
@@ -39,7 +39,7 @@ impl Drop for SnapshotSlot {
     }
 }
 
-/// Receives a snapshot. Blocks on the disk, so it must not run on a thread of the runtime.
+/// Parses an incoming snapshot and writes its rows to a staging database. Does blocking I/O, so it must not run on an async runtime thread.
 pub struct SnapshotReader {
     /// The open write transaction. Declared first, so that it is aborted on drop before `slot` deletes the database file.
     txn: Option<WriteTransaction>,
@@ -120,7 +120,8 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Parses the next header, row or end marker. Returns its length in bytes, or `None` if it is incomplete or the snapshot has ended.
+    /// Parses the header, row or end marker at the start of `bytes` and returns its length. Returns `None` if more bytes are needed or the
+    /// snapshot has ended. A row's position is added to `rows`; `at` is the offset of `bytes` in the receive buffer.
     fn parse_next(
         &mut self,
         bytes: &[u8],
@@ -207,7 +208,7 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Writes rows that were found in `bytes`, table by table.
+    /// Writes parsed rows to the staging database, table by table. Each element of `rows` locates a key and a value in `bytes`.
     fn store(&mut self, bytes: &[u8], rows: &[RowPosition]) -> Result<(), ClusterError> {
         if self.txn.is_none() {
             self.txn = Some(begin_write(&self.db, Durability::None)?);

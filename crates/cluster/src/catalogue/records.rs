@@ -1,4 +1,4 @@
-//! The catalogue's records besides objects: members, tickets, and which requests of a member are remembered.
+//! The catalogue's records for members, join tickets and duplicate request detection.
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::archive::{NodeKeyDef, StorageIdDef};
@@ -8,12 +8,12 @@ use crate::ids::{NodeKey, RaftId, StorageId};
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Member {
-    /// The member's ID, never given to another one.
+    /// The member's ID. IDs are never reused.
     pub id: RaftId,
     /// The member's public key.
     #[rkyv(with = NodeKeyDef)]
     pub key: NodeKey,
-    /// The id of the member's log.
+    /// The ID of the member's on-disk Raft log.
     #[rkyv(with = StorageIdDef)]
     pub storage: StorageId,
     /// The member's name.

@@ -89,12 +89,13 @@ impl AnsweredRequests {
         }
     }
 
-    /// Restores a member's [`AnswerWindow`] that was read from disk.
+    /// Restores a member's range of remembered requests ([`AnswerWindow`]) when the catalogue is loaded from disk.
     pub(super) fn restore_window(&mut self, node: RaftId, window: AnswerWindow) {
         self.nodes.insert(node, Answers { window, by_serial: BTreeMap::new() });
     }
 
-    /// Restores a request outcome that was read from disk. Returns `false` if `node` has no [`AnswerWindow`].
+    /// Restores a request outcome that was read from disk. Returns `false` if the member's range of remembered requests ([`AnswerWindow`])
+    /// has not been restored first.
     pub(super) fn restore_answer(&mut self, node: RaftId, serial: u64, outcome: Outcome) -> bool {
         let Some(answers) = self.nodes.get_mut(&node) else {
             return false;
@@ -103,7 +104,7 @@ impl AnsweredRequests {
         true
     }
 
-    /// Returns the number of [`AnswerWindow`]s and the number of remembered outcomes.
+    /// Returns the number of members with remembered requests (one [`AnswerWindow`] each), and the total number of remembered outcomes.
     pub(super) fn counts(&self) -> (usize, usize) {
         let answers = self.nodes.values().map(|answers| answers.by_serial.len()).sum();
         (self.nodes.len(), answers)

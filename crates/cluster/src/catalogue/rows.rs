@@ -1,5 +1,5 @@
-//! The state as rows, for the disk and for snapshots. A row's value is an rkyv archive followed by a checksum of key and archive, so that a
-//! flipped bit is found when the row is read.
+//! Encodes the catalogue's state as rows for the database and for snapshots. A row's value is an rkyv archive followed by a checksum of the
+//! key and the archive, so that corruption is detected when the row is read.
 use bytes::Bytes;
 use redb::TableDefinition;
 use rkyv::rend::unaligned::u64_ule;
@@ -132,7 +132,7 @@ pub(super) fn sealed(key: &[u8], archive: &[u8]) -> Vec<u8> {
     [archive, &row_checksum(key, archive)].concat()
 }
 
-/// Encodes the values of rows, reusing its memory.
+/// Encodes row values into a reusable buffer.
 #[derive(Debug, Default)]
 pub(super) struct RowEncoder {
     value: Vec<u8>,
@@ -210,7 +210,7 @@ impl CatalogueState {
             .map(|count| count as u64)
     }
 
-    /// Passes all rows to `give`, in the order in which the disk has them.
+    /// Calls `give` with the table, key and value of each row, in database order.
     #[cfg(test)]
     pub(super) fn each_row(&self, mut give: impl FnMut(Table, &[u8], &[u8])) {
         let mut row = RowEncoder::default();
@@ -240,7 +240,7 @@ pub(super) fn verify_row<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     (*found == row_checksum(key, archive)).then_some(archive)
 }
 
-/// Why rows are refused.
+/// A message that explains why the stored rows could not be loaded.
 pub(super) type RowError = String;
 
 /// Builds the state from its rows, which come table by table.
@@ -248,7 +248,7 @@ pub(super) type RowError = String;
 pub(super) struct StateLoader {
     state: CatalogueState,
     format: bool,
-    /// The expected number of rows.
+    /// The number of rows that each table should have, according to the metadata row. `None` until that row is loaded.
     expected: Option<RowCounts>,
 }
 
@@ -266,7 +266,8 @@ impl StateLoader {
             .ok_or_else(|| format!("a row of table {} is not a valid record", table.name()))?
     }
 
-    /// Adds a row to the state. Returns `None` if the archive is not valid, or is under the wrong key.
+    /// Decodes a row and adds it to the state. Returns `None` if the archive is invalid or does not match its key, and `Some(Err(_))` for
+    /// an unsupported format or a duplicate object ID.
     fn insert_archived(
         &mut self,
         table: Table,
@@ -347,7 +348,7 @@ where
     rkyv::api::low::deserialize::<T, rkyv::rancor::Failure>(view::<A>(archive)?).ok()
 }
 
-/// Checks that the rows are of this build's format.
+/// Checks that the format identifier `found` matches the row format of this build.
 pub(super) fn check_format(found: &[u8]) -> Result<(), RowError> {
     let ours = format_id();
     if found == ours {

@@ -1,12 +1,12 @@
-//! Sends the state as a stream of rows from one read transaction, while others write.
+//! Streams a snapshot of the catalogue as rows. All rows come from one read transaction, so writes can continue meanwhile.
 //!
 //! ```text
 //!  0  "SWCATSNP"   8 version u16   10 format of the rows (10 bytes)
 //! 20  rows { table u8, key length u16, value length u32, key, value }, in the order of tables and keys
 //!     0xFF   BLAKE3 of all before (32 bytes)
 //! ```
-//! Integers are little-endian. The receiver writes the rows into a database beside the one in use, and replaces that one
-//! only after the checksum matched and every row could be read.
+//! Integers are little-endian. The receiver writes the rows to a staging database, which replaces the active database only if the checksum
+//! matches and every row can be read.
 use std::sync::Arc;
 
 use bytes::Bytes;

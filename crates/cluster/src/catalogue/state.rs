@@ -1,5 +1,5 @@
-//! The state machine. It has no clock, no randomness and no file, and iterates only over ordered collections. So two nodes that applied the
-//! same commands have equal states, byte for byte.
+//! The catalogue's deterministic state machine. It uses no clock, randomness or files, and iterates only over ordered collections, so two
+//! nodes that apply the same commands have byte-identical states.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl Default for CatalogueMeta {
     }
 }
 
-/// A command that has been started.
+/// The provisional result of a command, passed from `start_command` to `finish_command`.
 #[derive(Debug)]
 pub(super) struct StartedCommand {
     pub(super) request: RequestId,
@@ -71,7 +71,8 @@ pub(super) struct CatalogueState {
 }
 
 impl CatalogueState {
-    /// Starts a command. Call [`Self::continue_command`] while work remains, then [`Self::finish_command`].
+    /// Starts applying the command at log index `index`, unless it is a duplicate or is refused. Call [`Self::continue_command`] while
+    /// `effects.rest` holds unfinished work, then call [`Self::finish_command`].
     pub(super) fn start_command(
         &mut self,
         index: u64,
@@ -118,7 +119,7 @@ impl CatalogueState {
                 }
             }
         }
-        // A member that removed itself has no window any more.
+        // Do not record the outcome if the sender has just removed itself from the cluster, because outcomes are kept only for members.
         if record && self.members.contains_key(&request.node) {
             self.requests.record(request, outcome, effects.changes);
         }
@@ -261,7 +262,7 @@ impl CatalogueState {
         let value = purge.value.as_str();
         let count = match scope {
             PurgeScope::Key => usize::from(self.remove_entry(value, effects).is_some()),
-            // `continue_command` counts them when it removes them.
+            // Tag and prefix purges start with a count of 0, because `continue_command` removes and counts their entries in batches.
             PurgeScope::Tag => {
                 effects.rest = Some(RemainingWork::Tag(value.into()));
                 0
@@ -341,7 +342,8 @@ impl CatalogueState {
             if let Err(place) = entry.holders.binary_search(&node) {
                 let mut holders = entry.holders.to_vec();
                 holders.insert(place, node);
-                // A member that stores the object again has room for it, so its eviction counts no longer.
+                // The member has room for this new copy, so an earlier eviction may no longer apply. Cap `evicted` at the number of copies
+                // that are still absent.
                 let left = usize::from(entry.copies).saturating_sub(holders.len());
                 let evicted = entry.evicted.min(u8::try_from(left).unwrap_or(u8::MAX));
                 effects.changes.set_entry(&self.index.set_holders(&entry, holders.into(), evicted));
@@ -374,7 +376,8 @@ impl CatalogueState {
         }
         let left: Vec<RaftId> = entry.holders.iter().copied().filter(|id| *id != node).collect();
         if !left.is_empty() {
-            // An eviction lowers the target together with the holders, so `missing()` does not change. A surplus copy is not counted.
+            // Counting an eviction lowers the target number of copies (`due()`), so that repair does not replace the evicted copy. An
+            // eviction is not counted if the object had more copies than the target.
             let evicted = entry.evicted + u8::from(no_room && entry.holders.len() <= entry.due());
             effects.changes.set_entry(&self.index.set_holders(entry, left.into(), evicted));
         } else if let Some(entry) = self.remove_entry(&entry.key, effects) {

@@ -29,7 +29,8 @@ pub(super) fn drop_redundant(raft: &mut Raft<RaftStorage>) {
     raft.msgs = messages;
 }
 
-/// Resumes heartbeats to an idle learner until it responds, because it may have restarted and forgotten its leader.
+/// Resumes heartbeats to `member` if they are being skipped because it is an idle learner. They continue until the learner responds,
+/// because it may have restarted and forgotten its leader.
 pub(super) fn resume(raft: &mut Raft<RaftStorage>, member: RaftId) {
     if is_idle_learner(raft, member)
         && let Some(progress) = raft.mut_prs().get_mut(member)

@@ -1,4 +1,4 @@
-//! Passes the log lines of the consensus library from slog to tracing.
+//! Forwards raft-rs log messages from `slog` to `tracing`.
 use std::fmt::Write as _;
 
 use slog::{Drain, KV as _, Key, Level, Logger, Never, OwnedKVList, Record, Serializer};

@@ -28,7 +28,8 @@ pub use reads::ReadToken;
 pub const ELECTION_TICKS: usize = 10;
 /// Ticks between two heartbeats.
 pub const HEARTBEAT_TICKS: usize = 2;
-/// Ticks after which a snapshot is offered again. A follower that is already fetching it ignores the offer.
+/// Number of ticks after which the leader repeats a snapshot offer to a follower. A follower that is already fetching the snapshot ignores
+/// the repeat.
 const SNAPSHOT_RETRY_TICKS: usize = 100;
 /// Maximum total size of the entries in one append message, in bytes. A single entry may exceed it.
 pub(crate) const MAX_APPEND_BYTES: u64 = 256 << 10;
@@ -62,8 +63,8 @@ pub struct Leadership {
     pub role: Role,
 }
 
-/// A write to the Raft log. Perform writes in `number` order. Once a write is durable, call [`Core::persisted`] with its `number` and send
-/// its `messages`.
+/// A pending write to the Raft log. The caller must perform these writes in `number` order. Once a write is durable, call
+/// [`Core::persisted`] with its `number` and send its `messages`.
 #[derive(Debug, Default)]
 pub struct Persist {
     /// The sequence number of this write.
@@ -94,7 +95,8 @@ pub struct Output {
     pub persist: Vec<Persist>,
     /// Committed entries, to be applied in order. A membership change includes the resulting Raft configuration.
     pub committed: Vec<Committed>,
-    /// Finished linearizable reads, each with the log index to wait for, or `None` if the read failed.
+    /// Completed linearizable reads. Each token is paired with the log index that must be applied before reading, or with `None` if the
+    /// read failed.
     pub reads: Vec<(ReadToken, Option<u64>)>,
     /// The new term, leader and role, if any of them changed.
     pub leadership: Option<Leadership>,
@@ -103,7 +105,7 @@ pub struct Output {
 /// A committed entry.
 #[derive(Debug)]
 pub enum Committed {
-    /// A command, or nothing if `data` is empty.
+    /// A normal entry that carries a command. It is a no-op if `data` is empty.
     Command {
         /// The entry's log index.
         index: u64,
@@ -118,7 +120,7 @@ pub enum Committed {
         index: u64,
         /// The entry's term.
         term: u64,
-        /// The configuration.
+        /// The Raft configuration after the change.
         conf_state: ConfState,
     },
 }
@@ -133,7 +135,7 @@ pub enum NotProposed {
     Busy,
 }
 
-/// Raft, without I/O.
+/// One member's Raft state machine. It wraps raft-rs and leaves all I/O to the caller.
 pub struct Core {
     raw: RawNode<RaftStorage>,
     storage: RaftStorage,
@@ -177,8 +179,8 @@ impl Core {
             max_committed_size_per_ready: MAX_COMMITTED_BYTES,
             check_quorum: true,
             pre_vote: true,
-            // With batching, raft-rs adds entries to a queued append message that has none, even if they do not follow its index
-            // (`is_continuous_ents`). That message is invalid. The driver proposes the commands of a round together anyway.
+            // Batching is disabled because it can produce invalid messages: raft-rs adds entries to a queued, empty append message even if
+            // they do not follow the message's index (see `is_continuous_ents`). The driver already proposes commands in batches.
             batch_append: false,
             read_only_option: ReadOnlyOption::Safe,
             ..Config::default()
@@ -237,7 +239,8 @@ impl Core {
 
     /// Advances Raft's logical clock by one tick.
     pub fn tick(&mut self) {
-        // An only voter wins its election at once. The library asserts that its log is on the disk then.
+        // Skip the tick if this node is the sole voter, is not yet leader, and has unpersisted entries. The tick could elect it
+        // immediately, and raft-rs asserts that a new leader's log is fully persisted.
         let log = &self.raw.raft.raft_log;
         let alone = self.raw.raft.prs().is_singleton();
         if !(alone && !self.is_leader() && log.persisted != log.last_index()) {
@@ -246,8 +249,9 @@ impl Core {
         self.offer_snapshots_again();
     }
 
-    /// Returns how many of the next ticks may be counted late, because they cannot start an election or send a message. It is at most the
-    /// interval between the heartbeats that this member gets, so that a pause of the process adds little to the leader's silence.
+    /// Returns how many ticks the caller may postpone and deliver later, because they cannot start an election or send a message. The
+    /// result is at most this member's heartbeat interval, so that catching up after a process pause advances the election timer only
+    /// slightly.
     pub(crate) fn deferrable_ticks(&self) -> u32 {
         let raft = &self.raw.raft;
         let ticks = if raft.state != StateRole::Follower || raft.leader_id == 0 {
@@ -332,7 +336,7 @@ impl Core {
         if !self.is_leader() {
             return Err(NotProposed::NotLeader(self.raw.raft.leader_id));
         }
-        // The library drops such requests silently.
+        // raft-rs silently drops reads until the leader has committed an entry in its term, so report `Busy` instead.
         if !self.raw.raft.commit_to_current_term() {
             return Err(NotProposed::Busy);
         }
@@ -340,13 +344,14 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a [`Core::read`] now needs no extra message, because a heartbeat is already queued or this node is the only voter.
+    /// Returns whether a linearizable read ([`Core::read`]) could confirm leadership without an extra message. This is the case if a
+    /// heartbeat is already queued or this node is the only voter.
     pub(crate) fn can_piggyback_read(&self) -> bool {
         let raft = &self.raw.raft;
         raft.prs().is_singleton() || raft.msgs.iter().any(heartbeats::is_heartbeat)
     }
 
-    /// Hands leadership to a voter, as soon as it has the whole log.
+    /// Transfers leadership to the voter `to` once that voter has caught up with the log.
     pub fn transfer(&mut self, to: RaftId) {
         self.raw.transfer_leader(to);
     }
@@ -357,7 +362,7 @@ impl Core {
         heartbeats::resume(&mut self.raw.raft, peer);
     }
 
-    /// Records that a peer could not take a snapshot.
+    /// Tells Raft that the snapshot transfer to `peer` failed.
     pub fn snapshot_failed(&mut self, peer: RaftId) {
         self.raw.report_snapshot(peer, SnapshotStatus::Failure);
     }
@@ -368,8 +373,8 @@ impl Core {
         self.raw.on_persist_ready(number);
     }
 
-    /// Tells Raft that the state machine has applied the log through `index`. The value is capped at the committed and persisted indexes,
-    /// which can lag after a snapshot is installed, so call this again when they advance.
+    /// Tells Raft that the state machine has applied the log through `index`. The value is capped at Raft's committed and persisted
+    /// indexes. Those two can lag behind `index` after a snapshot is installed, so call this again when they advance.
     pub fn applied(&mut self, index: u64) {
         let log = &self.raw.raft.raft_log;
         let index = index.min(log.committed).min(log.persisted);
@@ -381,7 +386,8 @@ impl Core {
     /// Collects Raft's pending work, such as messages to send, data to persist and entries to apply.
     pub fn poll(&mut self) -> Result<Output, ClusterError> {
         let mut output = Output::default();
-        // If this node has lost leadership, pending reads fail in `note_leadership`; raft-rs would forward them to the new leader.
+        // Start reads only while this node is the leader, because raft-rs would otherwise forward them to the new leader. After a loss of
+        // leadership, `note_leadership` fails the pending reads.
         if self.is_leader()
             && let Some(context) = self.reads.begin_round()
         {
@@ -417,16 +423,17 @@ impl Core {
         if let Some(hard_state) = ready.hs() {
             self.storage.set_hard_state(hard_state.clone());
         }
-        // A new commit index alone is not worth a write, but every write includes it. The entries after a change of members may be counted
-        // by the new members. So they must not be on this disk without the information that the change is committed: after a restart, this
-        // voter would stand for election among the old members.
+        // Include the commit index in every write, although a new commit index alone does not cause a write. Entries that follow a
+        // membership change may count towards the new configuration's quorum. If they were on disk without a record that the change is
+        // committed, this voter could restart and campaign under the old configuration.
         if ready.must_sync() {
             persist.hard_state = Some(self.storage.hard_state());
         }
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
         if persist.is_empty() && self.persisted + 1 == persist.number {
-            // Nothing has to be written and no write is under way, so the answer to a heartbeat need not wait for the log's thread.
+            // Nothing needs writing and no write is in progress, so send the messages (such as heartbeat responses) without waiting for the
+            // log thread.
             output.messages.append(&mut persist.messages);
             self.persisted(persist.number);
         } else {
@@ -445,14 +452,15 @@ impl Core {
             return Ok(Committed::Command { index, term, data });
         }
         let change = straightway_wire::raft::decode_conf_change(entry.entry_type, &data)?;
-        // A change that cannot be applied has no effect on any member, because that depends on the configuration alone.
+        // It is safe to skip an invalid change. Its validity depends only on the current configuration, so every member skips it.
         let conf_state = self.raw.apply_conf_change(&change).unwrap_or_else(|error| {
             tracing::warn!(%error, index, "a change of members was rejected");
             self.raw.raft.prs().conf().to_conf_state()
         });
         self.storage.set_conf_state(conf_state.clone());
         if self.is_leader() && self.raw.raft.prs().get(self.id()).is_none() {
-            // The library would continue to lead, and panic at the next access to its own progress.
+            // Step down, because the change removed this node. raft-rs would keep leading, and panic the next time it looks up its own
+            // progress.
             let current = self.raw.raft.term;
             self.raw.raft.become_follower(current, 0);
         }

@@ -1,4 +1,4 @@
-//! Reads that wait for a majority to confirm the leader (Raft thesis, 6.4), many to one round of heartbeats.
+//! Linearizable reads that wait for a majority to confirm the leader (Raft thesis, 6.4). One round of heartbeats confirms many reads.
 use std::collections::VecDeque;
 
 /// A caller-chosen ID that matches a linearizable read with its result.

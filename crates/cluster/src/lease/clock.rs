@@ -1,4 +1,4 @@
-//! The clock of the lease.
+//! The clock against which leases expire.
 use rustix::time::clock_gettime;
 
 use super::BootTime;

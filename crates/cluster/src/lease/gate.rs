@@ -1,8 +1,8 @@
-//! The number that a member reads before each hit: when its serve lease ends.
+//! A lock-free check that a member's lease to serve objects has not expired, made before each cache hit.
 //!
-//! A grant is in force as soon as its index is applied, and stays so. So only the end of the longest such grant has to be published. It is
-//! stored with `Release` after the effects of that index are visible, and loaded with `Acquire` before a lookup. A reader that sees the end
-//! of a grant therefore sees every effect that the grant requires.
+//! A granted lease takes effect once the member has applied the log index that the grant requires. It then stays in effect, so only the
+//! latest expiry time has to be published. That time is stored with `Release` after the applied changes are visible, and loaded with
+//! `Acquire` before a lookup. A reader that sees a lease's expiry time therefore also sees every change that the lease requires.
 use std::fmt;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub struct LeaseHeld(());
 /// Why a node may not serve its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoLease {
-    /// The node never had a lease since it started, or gave it up.
+    /// The node has not held a lease since it started, or has given up its lease.
     Never,
     /// The lease has expired, because the node cannot reach a leader or has not applied the log entries that a renewal requires.
     Expired {
@@ -58,7 +58,8 @@ impl LeaseGate {
         Self { until: AtomicU64::new(0) }
     }
 
-    /// Whether this node may serve at `now`, which must be read after the request arrived. Costs one atomic load.
+    /// Checks, with one atomic load, that this node's lease to serve objects is valid at `now`. The caller must read `now` from the clock
+    /// after the request has arrived.
     ///
     /// # Errors
     /// [`NoLease`] if there is no valid lease. To serve anyway, get the current commit index from the leader and wait until it is applied.
@@ -101,7 +102,7 @@ mod models {
                 let gate = gate.clone();
                 let purged = purged.clone();
                 loom::thread::spawn(move || {
-                    // At 5 only the second grant is still good.
+                    // At time 5, the first lease has expired, so only the second lease can pass this check.
                     if gate.may_serve(BootTime(5)).is_ok() {
                         assert_eq!(purged.load(Ordering::Relaxed), 1);
                     }

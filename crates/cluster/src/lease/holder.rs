@@ -1,4 +1,4 @@
-//! The member's side of serve leases.
+//! The member's side of serve leases, which let it serve objects for a limited time without asking the leader.
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +11,8 @@ const MAX_PENDING_LEASES: usize = 8;
 /// Maximum lease duration. A longer lease from the leader is shortened to this limit, which is always safe.
 const MAX_LEASE_DURATION: Duration = Duration::from_mins(1);
 
-/// Requests and tracks the lease that allows a member to serve objects. Every member has a holder, including the leader, which grants its
-/// own lease.
+/// Requests and tracks the lease that allows a member to serve objects. Every member has a `LeaseHolder`, including the leader, which
+/// grants its own lease.
 ///
 /// ```
 /// use std::time::Duration;
@@ -43,8 +43,8 @@ pub struct LeaseHolder {
 }
 
 impl LeaseHolder {
-    /// Creates a holder with no lease. `boot` is the node's boot counter or a random number. Its low 32 bits must differ on each start, so
-    /// that request numbers are never reused.
+    /// Creates a holder with no lease. `boot` seeds the sequence numbers of lease requests, and can be the node's boot counter or a random
+    /// number. Its low 32 bits must differ on each start, so that sequence numbers are never reused.
     pub fn new(boot: u64) -> Self {
         Self {
             gate: Arc::new(LeaseGate::new()),

@@ -1,9 +1,9 @@
-//! The messages between member and leader, as little-endian bytes of fixed length.
+//! The lease messages between a member and the leader, in a fixed-length, little-endian encoding.
 use std::time::Duration;
 
 use crate::error::ClusterError;
 
-/// A member asks for a lease.
+/// A member's request to the leader for a lease to serve objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ask {
     /// The request's number. The member never reuses it, not even after a restart.
@@ -12,7 +12,7 @@ pub struct Ask {
     pub applied: u64,
 }
 
-/// A leader grants a lease.
+/// The leader's response to a lease request, which allows the member to serve objects for a limited time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
     /// The sequence number of the lease request that this grant answers.

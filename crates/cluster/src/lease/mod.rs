@@ -1,4 +1,4 @@
-//! The serve lease: how long a member may serve its objects without asking another one.
+//! Serve leases, which let a member serve objects for a limited time without asking the other members.
 //!
 //! ```text
 //! member                                leader
@@ -21,7 +21,7 @@
 //! - *A restarted member* has no lease, and never reuses a request number, so grants from before the restart are ignored. It may have
 //!   applied less than it once reported; it gets no lease before it has caught up.
 //!
-//! The package `models` explores the protocol in every order of events, and shows for each rule what goes wrong without it.
+//! The `models` package model-checks this protocol for every order of events, and shows what fails if any one rule is removed.
 mod clock;
 mod gate;
 mod holder;
@@ -47,7 +47,7 @@ pub const LENGTH: Duration = Duration::from_secs(2);
 /// row.
 pub const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long the leader treats a lease as active: `length` plus 10%, to allow for clock drift.
+/// Returns the duration that the leader records for a lease of `length`. It is 10% longer, to allow for clock drift.
 pub const fn recorded(length: Duration) -> Duration {
     let Some(eleven) = length.checked_mul(11) else { return Duration::MAX };
     match eleven.checked_div(10) {

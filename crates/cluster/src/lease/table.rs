@@ -1,4 +1,4 @@
-//! The leader's side of serve leases.
+//! The leader's side of serve leases, which let members serve objects for a limited time without asking the leader.
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -7,15 +7,17 @@ use crate::ids::RaftId;
 
 /// Maximum number of concurrent rounds in which a majority confirms the leader. Further requests wait for the next round.
 const MAX_ROUNDS: usize = 4;
-/// Maximum number of lease grants that are tracked separately per member. This covers all renewals within one lease duration.
+/// Maximum number of lease grants that are tracked separately per member. It exceeds the number of renewals in one lease duration. Further
+/// grants are merged into the newest one.
 const MAX_GRANTS: usize = 16;
-/// The timeout for a majority to confirm leadership before leases are granted. Lease requests that time out are dropped, because members
-/// resend them at a shorter interval.
+/// How long the leader waits for a majority to confirm its leadership for a batch of lease requests. On timeout the requests are dropped,
+/// because the members have sent new requests by then.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The leader's record of serve leases: grants them, knows how long they last, and says when no member can serve purged objects any more.
+/// The leader's table of the leases under which members serve objects. It grants the leases, tracks their expiry, and determines when no
+/// member can still serve a purged object.
 ///
-/// Every node keeps this table from its start, because a follower that becomes leader must know when members were removed.
+/// Followers maintain the table too, because a new leader must know whether a recently removed member may still hold a lease.
 #[derive(Debug)]
 pub struct LeaseTable {
     length: Duration,
@@ -40,7 +42,7 @@ struct Member {
     applied: u64,
     /// When all leases that this leader granted to the member have certainly expired.
     until: BootTime,
-    /// The member's unexpired leases as `(required log index, expiry time)`, ascending in both values.
+    /// The member's unexpired leases, as `(log index that the member must apply before serving, expiry time)`. Both values ascend.
     grants: VecDeque<(u64, BootTime)>,
     /// The sequence number of the member's lease request, while it waits for the next round of leadership confirmation.
     asked: Option<u64>,
@@ -78,8 +80,8 @@ impl Member {
         }
         let full = self.grants.len() >= MAX_GRANTS;
         match self.grants.back_mut() {
-            // Merge into the newest grant, with the lower index and the later end: the table may overestimate how long a member can serve,
-            // never underestimate it.
+            // Merge this grant into the newest one, keeping the lower index and the later expiry. It is safe to overestimate how long a
+            // member can serve, but not to underestimate it.
             Some(last) if last.0 >= min_applied || full => {
                 *last = (last.0.min(min_applied), last.1.max(until));
             }
@@ -100,7 +102,7 @@ impl Member {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub enum Wait {
-    /// No member can serve the purged objects.
+    /// The purge may be acknowledged, because no member can still serve the purged objects.
     Released,
     /// The purge must wait until this time, unless all members report earlier that they have applied it.
     Until(BootTime),
@@ -150,8 +152,8 @@ impl LeaseTable {
         self.scanned(index);
     }
 
-    /// Records the membership from a snapshot at `index`, unless a newer membership is known. A snapshot can hide a member's removal, so
-    /// the table always assumes that a removed member may hold a lease for one more lease duration.
+    /// Records the membership from a snapshot at `index`, unless a newer membership is known. A snapshot does not show whether a member was
+    /// removed recently. The table therefore assumes that one was, and that its lease may last for one more lease duration.
     pub fn restored(&mut self, members: &[RaftId], index: u64, now: BootTime) {
         self.members(members, index, now);
         self.removed_until = self.removed_until.max(now.after(recorded(self.length)));
@@ -214,9 +216,9 @@ impl LeaseTable {
         Some(self.next_round)
     }
 
-    /// Grants the leases requested in `round` (from [`Self::confirm_wanted`]) after a majority has confirmed this node's leadership.
-    /// Returns the grants to send, and records them as starting at `now`. `read_index` is the confirmed commit index, and `commit` is the
-    /// current commit index.
+    /// Grants the leases that were requested in `round`, a number from [`Self::confirm_wanted`]. Call this once a majority has confirmed
+    /// this node's leadership at `read_index`. The leases are recorded as starting at `now`, and require members to apply the log up to
+    /// both `read_index` and the current commit index `commit`. Returns each grant with its recipient.
     ///
     /// If membership changes up to `read_index` are not all recorded yet, the requests are queued for the next round instead.
     pub fn confirmed(
@@ -246,7 +248,7 @@ impl LeaseTable {
         grants
     }
 
-    /// Records that a majority did not confirm leadership in `round`.
+    /// Requeues the lease requests of `round` after a majority failed to confirm this node's leadership.
     pub fn failed(&mut self, round: u64) {
         for (id, seq) in self.take_round(round).unwrap_or_default() {
             if let Some(member) = self.find(id).filter(|member| member.current) {

@@ -1,4 +1,4 @@
-//! Points in time for leases and the mesh.
+//! Timestamps for leases and for the mesh's probes between members.
 use std::time::Duration;
 
 /// A monotonic timestamp in nanoseconds since boot, including time spent suspended; see [`boot_clock`](super::boot_clock).

@@ -6,7 +6,7 @@ use straightway_wire::crc32c;
 use crate::error::ClusterError;
 use crate::ids::StorageId;
 
-/// The only version that is written and read.
+/// The segment format version. Segments with any other version are rejected.
 pub(super) const VERSION: u32 = 1;
 /// Bytes of a segment before its first record.
 pub(super) const HEADER_BYTES: usize = 64;
@@ -47,8 +47,8 @@ impl SegmentHeader {
         out
     }
 
-    /// Parses the header of `segment`, and checks it against the log ID `storage` and the sequence number `generation` from the file name.
-    /// `path` is used in errors.
+    /// Parses and validates the header of `segment`. `storage` is the expected log ID, and `generation` is the expected sequence number,
+    /// taken from the file name. `path` is used in errors.
     pub(super) fn read(
         segment: &[u8],
         path: &Path,

@@ -39,7 +39,7 @@ impl MemoryLog {
         Self::default()
     }
 
-    /// Opens the log after a crash.
+    /// Reopens the log from `image`, the content that survived a simulated crash. Returns the log and a copy of that content.
     pub fn reopen(image: Recovered) -> (Self, Recovered) {
         let recovered = image.clone();
         let mut shape = LogOutline::default();
@@ -89,7 +89,7 @@ impl MemoryLog {
         self.failing = true;
     }
 
-    /// Batches that were written and not flushed.
+    /// Returns the number of batches that were written but not yet flushed.
     pub fn staged(&self) -> usize {
         self.staged.len()
     }

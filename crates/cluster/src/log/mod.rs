@@ -1,4 +1,4 @@
-//! Raft's log: a durable one in segments, its tail in memory for the consensus library, and a simulated one.
+//! Raft log storage: durable segment files, an in-memory tail that raft-rs reads, and a simulated log for tests.
 //!
 //! A batch is written with one flush, and survives a crash completely or not at all. `docs/internals/log-format.md` describes the bytes.
 mod header;
@@ -24,14 +24,14 @@ use crate::ids::StorageId;
 
 /// A durable log. One thread owns it.
 pub trait LogStore: Send + Debug {
-    /// Writes the batch with one flush. An entry whose index exists already replaces all entries from there on. An empty batch writes
-    /// nothing.
+    /// Writes the batch durably with one flush. If an entry's index already exists, the log is first truncated from that index onward. An
+    /// empty batch writes nothing.
     ///
-    /// After [`ClusterError::File`] and [`ClusterError::Invalid`], nothing was written, and the call can be repeated. After
-    /// [`ClusterError::Poisoned`], nothing is written any more.
+    /// If the call fails with [`ClusterError::File`] or [`ClusterError::Invalid`], nothing was written and it can be retried. After
+    /// [`ClusterError::Poisoned`], all further writes fail.
     fn append(&mut self, batch: Batch<'_>) -> Result<Synced, ClusterError>;
 
-    /// Durably records `mark` as the compaction point, and frees the segments that only earlier entries needed.
+    /// Compacts the log: durably records `mark` as the compaction point, and frees the segments that hold no entries after it.
     fn compact(&mut self, mark: &LogMark) -> Result<(), ClusterError>;
 
     /// Counters since the log was opened.
@@ -45,8 +45,8 @@ pub struct Batch<'a> {
     pub entries: &'a [Entry],
     /// The new term, vote and commit index, if they are to be written.
     pub hard_state: Option<&'a HardState>,
-    /// A new compaction point. If the log has an entry with the same index and term, later entries are kept. Otherwise the whole log is
-    /// discarded, because a snapshot was installed.
+    /// The position of a snapshot, up to which the log is compacted. If the log has an entry with the same index and term, later entries
+    /// are kept. If not, the snapshot replaces the whole log.
     pub snapshot: Option<&'a LogMark>,
 }
 
@@ -108,7 +108,7 @@ impl Synced {
 /// Options to open a log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogOptions {
-    /// The id of the log. A log with another id is refused.
+    /// The expected ID of the log. Opening fails if the log on disk has a different ID.
     pub storage: StorageId,
     /// Length of a segment in bytes. A longer batch gets a segment of its own.
     pub segment_bytes: u64,
@@ -118,13 +118,13 @@ pub struct LogOptions {
 }
 
 impl LogOptions {
-    /// Options with segments of 64 MiB, which create a log if there is none.
+    /// Returns the default options for the log with ID `storage`: segments are 64 MiB, and a missing log is created.
     pub fn new(storage: StorageId) -> Self {
         Self { storage, segment_bytes: 64 << 20, must_exist: false }
     }
 
-    /// Returns the options for a cluster member, with 8 MiB segments. Small segments speed up the first start, which must zero two of them.
-    /// They suffice because the log holds no object bodies.
+    /// Returns the options for a cluster member, with 8 MiB segments. Small segments speed up the first start, which must fill two segments
+    /// with zeros. The size is sufficient because the log holds no object bodies.
     pub(crate) fn for_member(storage: StorageId) -> Self {
         Self { segment_bytes: 8 << 20, ..Self::new(storage) }
     }
@@ -193,7 +193,7 @@ pub struct LogStats {
     pub recycled: u64,
     /// Number of batches that had to wait for a new segment file to be prepared.
     pub waited: u64,
-    /// Whether writing failed.
+    /// Whether a write or flush has failed, so that the log refuses further writes.
     pub poisoned: bool,
 }
 

@@ -14,11 +14,12 @@ use crate::ids::StorageId;
 
 /// The temporary name of a segment file while it is being created.
 const UNFINISHED_FILE: &str = "unfinished";
-/// The suffix of files that are kept to be used again.
+/// The file name suffix of old segment files that are kept for reuse.
 const SPARE_SUFFIX: &str = ".spare";
-/// Maximum number of files kept to be used again.
+/// Maximum number of old segment files that are kept for reuse.
 const MAX_SPARES: usize = 2;
-/// The capacity of the channel of segments to remove, and of the background thread's removal backlog.
+/// Maximum number of segments that may wait for removal. The limit applies separately to the background thread's channel and to its own
+/// queue.
 const MAX_QUEUED_REMOVALS: usize = 64;
 
 /// Returns the file name of the segment with sequence number `generation`.
@@ -52,8 +53,8 @@ pub(super) struct SegmentFactory {
 struct State {
     next: u64,
     spares: Vec<String>,
-    /// Counts the files that were set aside for reuse. The count makes their names unique, because a segment number can be retired more
-    /// than once.
+    /// The number of segment files that have been set aside as spares, used to give each spare a unique name. A segment's sequence number
+    /// would not be unique, because it can be reused.
     put_away: u64,
 }
 
@@ -75,7 +76,7 @@ impl SegmentFactory {
             maker.volume.list().map_err(ClusterError::file("list", maker.volume.path("")))?;
         for name in names {
             if name == UNFINISHED_FILE || name.ends_with(SPARE_SUFFIX) {
-                // Their length would have to be read.
+                // Delete leftover files instead of reusing them, because reuse would require checking their length.
                 maker
                     .volume
                     .remove(&name)
@@ -158,12 +159,12 @@ impl SegmentFactory {
         };
         let there = match gone {
             Ok(()) => keep,
-            // An earlier attempt renamed the file, but could not flush the folder.
+            // The file is already gone if an earlier attempt renamed it but then failed to sync the directory.
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => return Err(self.map_file_error(act, &name)(error)),
         };
-        // A kept file must not be used before its new name is durable. After a crash it could have its old name with another segment's
-        // header.
+        // Make the rename durable before offering the file for reuse. A crash could otherwise leave the file with its old name but a new
+        // segment's header.
         self.volume.sync().map_err(self.map_file_error("flush the folder of", &name))?;
         if there {
             state.spares.push(spare);
@@ -183,7 +184,7 @@ impl SegmentFactory {
     }
 }
 
-/// The thread that creates segments.
+/// A handle to the background thread that creates log segments in advance and removes old ones.
 #[derive(Debug)]
 pub(super) struct SegmentPreparer {
     maker: Arc<SegmentFactory>,
@@ -191,7 +192,7 @@ pub(super) struct SegmentPreparer {
     /// drop.
     orders: Option<(Sender<()>, Sender<SegmentHeader>)>,
     ready: Receiver<Result<PreparedSegment, ClusterError>>,
-    /// Whether a segment is being created or waits in `ready`.
+    /// Whether a segment has been requested but not yet taken. The segment is either being created or waiting in `ready`.
     ordered: bool,
     thread: Option<JoinHandle<()>>,
 }
@@ -292,14 +293,16 @@ impl Thread {
         loop {
             let to_retire =
                 if self.retiring.len() < MAX_QUEUED_REMOVALS { &self.to_retire } else { &full };
-            // New segments first: the log's thread may be waiting for one. No thread waits for a segment to be retired.
+            // Give segment creation priority over removal, because the log thread may be waiting for a new segment. No thread waits for a
+            // removal.
             select_biased! {
                 recv(self.to_make) -> order => {
                     if order.is_err() {
                         break;
                     }
                     if !self.maker.has_spare() {
-                        // A retired segment can be reused without filling it with zeros.
+                        // Try to obtain a spare file by retiring a queued segment first, because a reused file need not be filled with
+                        // zeros.
                         self.retiring.extend(self.to_retire.try_recv());
                         self.retire();
                     }

@@ -1,7 +1,7 @@
 //! The format of the log's records, written and read without I/O.
 //!
-//! A record's checksum covers a secret of its segment and its own position. So neither an old record of a recycled segment, nor a record
-//! within a payload, nor a misplaced one is accepted. It also includes the checksum of the record before it and the number of its batch.
+//! A record's checksum covers the segment's secret salt and the record's offset. This rejects stale records in a recycled segment, payloads
+//! that look like records, and records at the wrong offset. The checksum also covers the previous record's checksum and the batch number.
 use bytes::Bytes;
 use raft::prelude::{ConfState, Entry, EntryType, HardState};
 use straightway_wire::Crc32c;
@@ -27,7 +27,7 @@ const TYPE_MASK: u8 = 0x0c;
 /// The kind of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordKind {
-    /// The first record of a segment. It states where in the log the segment starts.
+    /// The first record of a segment. It holds the index and term at which the log ended when the segment was started.
     Start = 1,
     /// An entry of Raft.
     Entry = 2,
@@ -77,7 +77,7 @@ pub(super) fn mark_payload(mark: &LogMark) -> Vec<u8> {
     let mut out = Vec::with_capacity(24 + 8 * lists.iter().map(|list| list.len()).sum::<usize>());
     out.extend_from_slice(&u64::from(conf.auto_leave).to_le_bytes());
     for list in lists {
-        // The number of members always fits into u32, because a message is shorter.
+        // The member count always fits in a `u32`, because no Raft message is large enough to list more members.
         out.extend_from_slice(&u32::try_from(list.len()).unwrap_or(u32::MAX).to_le_bytes());
     }
     for id in lists.into_iter().flatten() {
@@ -169,7 +169,8 @@ pub(super) struct EncodedBatch {
     pub(super) heads: Vec<u8>,
     /// The offsets in the header buffer `heads` at which entry data is interleaved during the write.
     pub(super) cuts: Vec<usize>,
-    /// The total size of the batch's entry data, which is written directly from the entries' own buffers.
+    /// The total size in bytes of the entry data that is threaded (interleaved) between the record headers. This data is written directly
+    /// from the entries' own buffers.
     pub(super) threaded: usize,
     salt: u64,
     at: u64,
@@ -178,7 +179,8 @@ pub(super) struct EncodedBatch {
 }
 
 impl EncodedBatch {
-    /// Begins a batch at byte `at` of a segment.
+    /// Resets the buffer for batch number `batch`, to be written at offset `at` of a segment. `salt` is the segment's checksum salt, and
+    /// `chain` is the checksum of the preceding record.
     pub(super) fn begin(&mut self, salt: u64, at: u64, batch: u64, chain: u32) {
         self.heads.clear();
         self.cuts.clear();
@@ -194,7 +196,7 @@ impl EncodedBatch {
         self.heads.len() + self.threaded
     }
 
-    /// The checksum of the last record.
+    /// Returns the checksum of the last record. The next record includes it, which chains the records together.
     pub(super) fn chain(&self) -> u32 {
         self.chain
     }
@@ -237,7 +239,7 @@ impl EncodedBatch {
         );
     }
 
-    /// Adds an entry. Its bytes are not copied.
+    /// Appends the record for a Raft entry. The entry's data is not copied. Only its position is noted, for the later vectored write.
     pub(super) fn push_entry(&mut self, flags: u8, entry: &Entry) {
         let mut flags = flags | ((entry.entry_type as u8) << TYPE_SHIFT);
         if entry.sync_log {
@@ -268,7 +270,7 @@ impl EncodedBatch {
 pub(super) struct RecordView<'a> {
     pub(super) head: RecordHeader,
     pub(super) sum: u32,
-    /// Position after the record.
+    /// The segment offset just past the record and its padding.
     pub(super) end: usize,
     payload: &'a [u8],
 }
@@ -283,10 +285,11 @@ pub(super) enum RecordContent {
     Truncate { from: u64 },
 }
 
-/// Reads the record at byte `at` of a segment. Returns `None` if there is none.
+/// Reads the record at offset `at` of `segment`, and verifies its checksum with the segment's `salt`. Returns `None` if no valid record
+/// starts there.
 pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<RecordView<'_>> {
     let (bytes, rest) = segment.get(at..)?.split_first_chunk::<RECORD_HEADER_BYTES>()?;
-    // These fields reject most positions without a record.
+    // Check the kind, salt tag and flags first, because they reject most garbage without computing a checksum.
     let kind = RecordKind::from_byte(bytes[4])?;
     if bytes[6..8] != salt_tag(salt) || !kind.allows_flags(bytes[5]) {
         return None;
@@ -323,7 +326,7 @@ impl RecordView<'_> {
         self.head.flags & FLAG_LAST != 0
     }
 
-    /// The record's content, copied. Returns `None` if the payload does not fit its kind.
+    /// Decodes the record into an owned value. Returns `None` if the payload is not valid for the record's kind.
     pub(super) fn parse_content(&self) -> Option<RecordContent> {
         let RecordHeader { kind, flags, term, index, .. } = self.head;
         Some(match kind {
@@ -365,7 +368,7 @@ impl RecordView<'_> {
             data = before;
             entry.context = Bytes::copy_from_slice(after);
         }
-        // Copied, because a slice would keep the whole segment in memory.
+        // Copy the data, because a shared slice would keep the whole segment in memory.
         entry.data = Bytes::copy_from_slice(data);
         Some(entry)
     }

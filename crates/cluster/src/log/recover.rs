@@ -1,9 +1,8 @@
 //! Reads the log after a stop or crash.
 //!
-//! Records are accepted while each follows the one before it. Batches are flushed one after the other. So the first record that does not
-//! follow has one of two causes. Either it belongs to the batch that was being written when the node stopped, and all of that batch is
-//! dropped. Or a complete record of a later batch exists behind it: then flushed data is damaged, and the log is refused instead of
-//! guessed.
+//! Recovery accepts records as long as each one continues the checksum chain. Batches are flushed in order, so a break in the chain has two
+//! possible causes. If an intact record of a later batch follows the break, flushed data is corrupt and recovery fails. If not, the node
+//! stopped while writing the batch, and that whole batch is discarded.
 use std::collections::VecDeque;
 
 use raft::prelude::Entry;
@@ -32,7 +31,7 @@ pub(super) struct UsedSegment {
 pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
     pub(super) shape: LogOutline,
-    /// The segments with records, in order. Writing continues in the last one, at `at`.
+    /// The segments that contain records, oldest first. Writing resumes in the last segment, at offset `at`.
     pub(super) used: Vec<UsedSegment>,
     pub(super) at: u64,
     /// Whether an incomplete batch left bytes after offset `at`, which must be zeroed.
@@ -133,7 +132,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Reads the records of a segment. Returns `false` if it has no complete batch.
+    /// Replays the complete batches of a segment, and checks the rest of it for a torn write. Returns `false` if the segment has no
+    /// complete batch.
     fn scan_segment(&mut self, data: &[u8], header: SegmentHeader) -> Result<bool, ClusterError> {
         let mut chain = self.chain;
         let mut staged: Vec<RecordContent> = Vec::new();
@@ -141,7 +141,8 @@ impl<'a> Walk<'a> {
         let mut end = HEADER_BYTES;
         while let Some(view) = record::read(data, at, header.salt) {
             if at == HEADER_BYTES && self.used.is_empty() && view.head.kind == RecordKind::Start {
-                // The oldest segment names the checksum before its first record.
+                // The oldest segment has no predecessor to check against, so take the previous checksum and batch number from its first
+                // record.
                 chain = view.head.prev;
                 self.batch = view.head.batch.saturating_sub(1);
             }
@@ -178,12 +179,14 @@ impl<'a> Walk<'a> {
         if used || self.used.is_empty() {
             self.broken = (header.generation, at);
         }
-        // Writing moves to the next segment when a batch does not fit. So the end of this one may be the end of the log or not.
+        // Unused space does not mark the end of the log, because the writer moves to the next segment when a batch does not fit. The log is
+        // known to end here only if the segment has a torn batch or no complete batch.
         let records = (at - end) as u64 + self.scan_torn_tail(data, at, &header)?;
         self.ended = records > 0 || !used;
         let mut torn = records;
         if !header.recycled && records == (at - end) as u64 {
-            // Count the rest of an incomplete record as well. In a recycled segment, old records lie there instead.
+            // Count any remaining non-zero bytes as part of the torn write. Recycled segments are excluded, because their unused space
+            // still holds old records.
             torn += len_without_zeros(data).saturating_sub(at) as u64;
         }
         if used {
@@ -202,8 +205,8 @@ impl<'a> Walk<'a> {
             && (head.kind == RecordKind::Start) == (at == HEADER_BYTES)
     }
 
-    /// Scans `data` from offset `from` for leftovers of an interrupted write. Only records of the interrupted batch are allowed there.
-    /// Returns the number of bytes from `from` to the end of the last record found.
+    /// Scans `data` from offset `from` for records left by an interrupted batch. Returns the distance in bytes from `from` to the end of
+    /// the last such record. Fails on a record of any other batch, which means that flushed data is corrupt.
     fn scan_torn_tail(
         &mut self,
         data: &[u8],
@@ -214,7 +217,7 @@ impl<'a> Walk<'a> {
         let mut at = from;
         let mut reach = 0;
         while at < data.len() {
-            // Skip unwritten pages, which are most of a segment: no record has kind 0.
+            // Skip all-zero pages, which make up most of a segment. No record can start in them, because a record's kind is never 0.
             if data[at..].first_chunk() == Some(&ZERO_PAGE) {
                 at += ZERO_PAGE.len();
                 continue;
@@ -245,7 +248,7 @@ impl<'a> Walk<'a> {
     ) -> Result<ScannedLog, ClusterError> {
         let oldest = self.used.first().map(|used| &used.header).or(unused.first());
         let first = oldest.map_or(0, |header| header.generation);
-        // Earlier segments were dropped, so this one must have had flushed records.
+        // If segment 1 is gone, the log must have held flushed records. Finding none therefore means that the log is corrupt.
         if self.used.is_empty() && first > 1 {
             return Err(corrupt(
                 self.volume,
@@ -377,7 +380,8 @@ fn len_without_zeros(mut data: &[u8]) -> usize {
     data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Lowers each segment's highest index to below `from`, because truncated entries no longer keep a segment in use.
+/// Accounts for truncating the log at index `from`. `tops` holds each segment's highest entry index. Each is capped at `from - 1`, so that
+/// truncated entries do not prevent a segment's removal.
 pub(super) fn clamp_last_indexes<'a>(tops: impl Iterator<Item = &'a mut u64>, from: u64) {
     for top in tops {
         *top = (*top).min(from.saturating_sub(1));

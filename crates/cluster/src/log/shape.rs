@@ -1,4 +1,4 @@
-//! The outline of a log without its bytes: its first and last entry, and the term of each.
+//! Tracks a log's index range and the term of each entry, without storing the entries' data.
 use std::collections::VecDeque;
 
 use raft::prelude::{Entry, HardState};
@@ -20,7 +20,7 @@ pub(super) struct LogOutline {
 }
 
 impl LogOutline {
-    /// A log whose entries through `base` were dropped.
+    /// Creates the outline of an empty log that was compacted through index `base`. `base_term` is the term at that index.
     pub(super) fn with_base(base: u64, base_term: u64) -> Self {
         Self { base, base_term, last: base, ..Self::default() }
     }
@@ -62,7 +62,7 @@ impl LogOutline {
         }
     }
 
-    /// Forgets entries from `from` on.
+    /// Removes the entries at index `from` and above.
     pub(super) fn truncate(&mut self, from: u64) {
         let keep = from.saturating_sub(1);
         while self.runs.back().is_some_and(|(first, _)| *first > keep) {
@@ -70,7 +70,8 @@ impl LogOutline {
         }
         self.last = self.last.min(keep);
         if self.base > keep {
-            // The term of the entry at the new base is unknown. It is never read, because the mark must reach beyond it.
+            // The term at the new base is unknown, so use 0. The value is never read, because the compaction point must end up beyond this
+            // base.
             self.base = keep;
             self.base_term = 0;
         }

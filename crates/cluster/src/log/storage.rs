@@ -1,4 +1,4 @@
-//! The log's tail in memory, as the consensus library reads it.
+//! The uncompacted part of the Raft log, kept in memory for raft-rs to read.
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::error::ClusterError;
 
 /// In-memory storage for [`raft::RawNode`]: the uncompacted log entries, the hard state and the membership. Clones share the same storage.
 ///
-/// The bytes of entries are shared, not copied. Entries are added when Raft returns them, before they are on the disk; Raft is notified of
-/// that separately.
+/// Entry data is shared, not copied. Entries are added as soon as Raft produces them, before they are durable. Raft is notified separately
+/// once they are on disk.
 #[derive(Debug, Clone)]
 pub struct RaftStorage(Arc<RwLock<Tail>>);
 
@@ -35,7 +35,7 @@ struct Tail {
 }
 
 impl RaftStorage {
-    /// Creates storage for an empty log that starts after `mark`, as the first member of a new cluster needs.
+    /// Creates storage for an empty log that starts after the position `mark`. The first member of a new cluster starts with such a log.
     pub fn new(mark: &LogMark) -> Self {
         let mut tail = Tail::default();
         tail.install(mark);
@@ -108,12 +108,13 @@ impl RaftStorage {
         self.0.write().hard_state = hard_state;
     }
 
-    /// Sets the members.
+    /// Sets the Raft configuration (voters and learners).
     pub fn set_conf_state(&self, conf_state: ConfState) {
         self.0.write().conf_state = conf_state;
     }
 
-    /// Replaces everything by an installed snapshot.
+    /// Discards all entries and adopts the position and membership of `snapshot`. Fails if the log is already compacted up to the
+    /// snapshot's index.
     pub fn apply_snapshot(&self, snapshot: &Snapshot) -> Result<(), ClusterError> {
         let mark = &LogMark::of(snapshot);
         let mut tail = self.0.write();
@@ -143,7 +144,7 @@ impl RaftStorage {
         Some(LogMark { index, term, conf_state: tail.conf_state.clone() })
     }
 
-    /// Whether Raft has requested a missing snapshot since the last call.
+    /// Returns whether Raft has asked for a snapshot that was not available, and clears that request.
     pub fn take_snapshot_request(&self) -> bool {
         std::mem::take(&mut self.0.write().wanted)
     }
@@ -180,7 +181,7 @@ impl RaftStorage {
         self.0.read().hard_state.clone()
     }
 
-    /// The members.
+    /// Returns the Raft configuration (voters and learners).
     pub fn conf_state(&self) -> ConfState {
         self.0.read().conf_state.clone()
     }
@@ -293,7 +294,7 @@ impl Storage for RaftStorage {
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let mut tail = self.0.write();
-        // The entries after the snapshot must still be in the log.
+        // A snapshot is usable only if the log still has all entries after it, so its index must be at least `base`.
         let least = request_index.max(tail.base);
         let fits = |snapshot: &&Snapshot| snapshot.get_metadata().index >= least;
         if let Some(snapshot) = tail.snapshot.as_ref().filter(fits) {
@@ -305,8 +306,8 @@ impl Storage for RaftStorage {
     }
 }
 
-/// Copies the entries' data out of their network frame if it totals less than `frame_len / 8` bytes, so that small entries do not keep a
-/// large buffer alive. Returns the number of bytes copied.
+/// Copies small entries out of the network frame that they arrived in, so that they do not keep its large buffer alive. Copies only if
+/// their data totals less than `frame_len / 8` bytes. Returns the number of bytes copied.
 ///
 /// The threshold applies to the total, because entries from one frame are compacted at about the same time. The caller passes `frame_len`,
 /// because `Bytes` does not expose the size of its underlying buffer.

@@ -1,4 +1,4 @@
-//! The operations on the log's folder. Tests replace it by one that tears writes, loses data and fails.
+//! File operations on the log's directory, behind a trait so that tests can simulate torn writes, data loss and I/O errors.
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, Read as _};
@@ -100,7 +100,7 @@ pub(super) struct LockedFolder {
 }
 
 impl LockedFolder {
-    /// Opens `path`, which is made if it does not exist, and locks it.
+    /// Opens and locks the directory `path`, creating it if necessary.
     pub(super) fn lock(path: &Path) -> Result<Self, ClusterError> {
         fs::create_dir_all(path).map_err(ClusterError::file("make the folder", path))?;
         let lock_path = path.join("LOCK");
@@ -112,7 +112,7 @@ impl LockedFolder {
             Err(error) => return Err(ClusterError::file("lock", lock_path)(error.into())),
         }
         let folder = File::open(path).map_err(ClusterError::file("open the folder", path))?;
-        // Flush the name of the folder itself, too.
+        // Sync the parent directory too, so that the log folder's own directory entry is durable.
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = File::open(parent.unwrap_or(Path::new(".")));
         let synced = parent.and_then(|parent| parent.sync_all()).and_then(|()| folder.sync_all());
@@ -129,7 +129,7 @@ impl Volume for LockedFolder {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
-            // The log has no names that are not valid UTF-8.
+            // Skip file names that are not valid UTF-8, because the log never creates such names.
             names.extend(entry?.file_name().into_string().ok());
         }
         Ok(names)
@@ -137,8 +137,8 @@ impl Volume for LockedFolder {
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let file = File::open(self.path(name))?;
-        // A process that died between writing and flushing left these bytes in the system's cache only. Flush them now, because the log
-        // treats everything that it reads here as durable.
+        // Flush the file first, because recovery treats everything that it reads as durable. A process that died before flushing may have
+        // left data only in the page cache.
         file.sync_data()?;
         // Drop the file from the page cache before reading it: after a failed flush in an earlier process, the cache may have pages that
         // look clean but are on no disk.
@@ -153,7 +153,8 @@ impl Volume for LockedFolder {
         let path = self.path(name);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
-        // Fails at once if there is no room. On file systems without this call, writing the zeros below fails.
+        // Preallocate the file to detect a full disk immediately. If the file system does not support `fallocate`, writing the zeros below
+        // detects it instead.
         match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len) {
             Ok(()) => {}
             Err(error) if [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS].contains(&error) => {}
@@ -185,7 +186,7 @@ impl Volume for LockedFolder {
     }
 }
 
-/// A file of the file system.
+/// A segment file on the real file system, as opposed to a simulated one.
 #[derive(Debug)]
 struct OnDisk(File);
 

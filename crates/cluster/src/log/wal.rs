@@ -25,7 +25,7 @@ static ZEROS: [u8; PAGE] = [0; PAGE];
 /// [`ClusterError::Poisoned`], because it is not known what is on the disk.
 #[derive(Debug)]
 pub struct SegmentLog {
-    // Declared before the volume, which has the lock, so that the thread ends first.
+    // Fields drop in order. `preparer` comes first, so that its thread stops before `volume` releases the directory lock.
     preparer: SegmentPreparer,
     volume: Arc<dyn Volume>,
     options: LogOptions,
@@ -209,7 +209,8 @@ impl SegmentLog {
                 format!("its {len} bytes do not fit into a segment of {MAX_SEGMENT_BYTES}");
             return Err(ClusterError::Invalid { what: "a batch for the log", reason });
         }
-        // A segment without records must not remain between others.
+        // An empty segment must not be left in the middle of the log. If the current segment is empty but too small,
+        // `make_oversized_segment` replaces it.
         let prepared = if empty || full > self.options.segment_bytes {
             self.make_oversized_segment(full)?
         } else {
@@ -228,21 +229,22 @@ impl SegmentLog {
     fn take_prepared_segment(&mut self) -> Result<PreparedSegment, ClusterError> {
         let (mut made, mut waited) = self.preparer.take();
         if made.is_err() && !waited {
-            // Creating it ahead failed, perhaps long ago. Try again, because the disk may have room now.
+            // The error is from an earlier background attempt and may be stale. Retry, because the disk may have free space now.
             (made, waited) = self.preparer.take();
         }
         self.stats.waited += u64::from(waited);
         made
     }
 
-    /// Creates an oversized segment of `len` bytes, replacing the empty segments that were prepared in advance.
+    /// Creates a segment of at least `len` bytes for a batch that is too large for the existing segments. First removes the segment that
+    /// was prepared in advance, and the current segment if it is empty.
     fn make_oversized_segment(&mut self, len: u64) -> Result<PreparedSegment, ClusterError> {
         let ready = self.take_prepared_segment()?;
         let empty = self.active.take_if(|active| active.is_empty());
         let headers = [Some(ready.header), empty.map(|active| active.used.header)];
         for header in headers.into_iter().flatten() {
             if let Err(error) = self.preparer.maker().remove_newest(&header) {
-                // It would remain between segments with records.
+                // Refuse further writes, because they would leave this empty segment in the middle of the log.
                 return Err(self.poison_with(error.to_string()));
             }
         }
@@ -313,7 +315,7 @@ impl SegmentLog {
         let written = write_all(&*active.file, &mut parts, active.at);
         match written {
             Ok(calls) => self.stats.writes += calls,
-            // Nothing was written, and there may be room later.
+            // Do not poison the log: nothing was written, so the write can be retried once the disk has free space.
             Err((0, error)) if is_disk_full(&error) => {
                 return Err(ClusterError::file("write to", self.volume.path(&name))(error));
             }
@@ -354,7 +356,8 @@ impl SegmentLog {
 
     /// Queues the oldest segments for removal if they hold no entry after `index`. Always keeps the newest segment that has records.
     fn retire_segments_through(&mut self, index: u64) {
-        // Keep the newest segment with records, which has the hard state and the mark.
+        // Keep the newest non-empty segment, because it holds the hard state and the compaction point. If the active segment is empty, that
+        // is the last segment in `older`.
         let keep = usize::from(self.active.as_ref().is_none_or(Active::is_empty));
         while self.older.len() > keep
             && self

@@ -1,11 +1,11 @@
-//! Finds members on the local network by beacons that name their addresses, if this is enabled.
+//! Optional discovery of members on the local network. Each node announces its addresses in periodic UDP datagrams (beacons).
 //!
 //! ```text
 //! 0  1 version: 1    1  16 cluster    17  32 node key    49  1 count, 8 at most
 //! 50  per address: 16 IP (IPv4 as ::ffff:a.b.c.d)  2 port    then  16 BLAKE3 of all before, keyed           big-endian
 //! ```
-//! A beacon proves nothing. Its checksum is keyed with the cluster's id, which only keeps clusters apart. It is a hint where a member *may*
-//! be found, and the node that answers there has to prove its key. Beacons of other clusters are ignored.
+//! Beacons are not authenticated. Their checksum is keyed with the cluster ID only so that beacons of other clusters are ignored. A beacon
+//! is a hint about where a member *may* be, and the node at that address must still prove that it has the member's key.
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const MAX_REMEMBERED: usize = super::MAX_PEERS;
 /// A datagram in which a node announces its addresses on the local network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beacon {
-    /// The cluster.
+    /// The ID of the announcing node's cluster.
     pub cluster: ClusterId,
     /// The announcing node's public key.
     pub key: NodeKey,
@@ -64,7 +64,7 @@ impl Beacon {
         bytes
     }
 
-    /// Reads a beacon of this cluster. Returns `None` if the bytes are something else.
+    /// Decodes a beacon. Returns `None` if it is malformed or does not belong to `cluster`.
     pub fn decode(bytes: &[u8], cluster: ClusterId) -> Option<Self> {
         let (content, proof) = bytes.split_last_chunk::<MAC_BYTES>()?;
         let (head, addresses) = content.split_first_chunk::<HEAD_BYTES>()?;
@@ -193,12 +193,12 @@ async fn run(
     let bytes = local_beacon.encode();
     let mut known: HashMap<NodeKey, Vec<SocketAddr>> = HashMap::new();
     let mut periods = tokio::time::interval(period.max(Duration::from_millis(10)));
-    // One byte more than the longest beacon, to notice datagrams that are too long.
+    // The buffer is one byte longer than the longest beacon, so that oversized datagrams can be detected.
     let mut buffer = [0; MAX_BYTES + 1];
     loop {
         tokio::select! {
             _ = periods.tick() => {
-                // A failure is logged only, because the network may return.
+                // Log a send failure and continue, because the network may recover.
                 if let Err(error) = socket.send_to(&bytes, group).await {
                     tracing::debug!(%error, %group, "a beacon was not sent");
                 }
@@ -213,7 +213,8 @@ async fn run(
                 if known.len() >= MAX_REMEMBERED {
                     known.clear();
                 }
-                // If the queue is full, the next beacon of this member gives the hint again.
+                // Remember the addresses only if the hint was queued. If the queue is full, the member's next beacon produces the hint
+                // again.
                 if hints.try_send(Hint { key, addresses: addresses.clone() }).is_ok() {
                     known.insert(key, addresses);
                 }

@@ -19,8 +19,8 @@ use crate::timer::{period_number, sleep_until_next_period};
 
 /// Maximum number of events that may wait to be received; more are dropped and counted.
 const MAX_EVENTS: usize = 256;
-/// Capacity of the outgoing datagram queue. Excess datagrams are dropped and counted. This is twice what a node sends per tick in the
-/// largest cluster.
+/// Capacity of the outgoing datagram queue: twice the number that a node sends per tick in the largest cluster. Excess datagrams are
+/// dropped and counted.
 const MAX_WAITING: usize = 256;
 /// Maximum number of datagram batches that one call to [`Pump::receive`] handles.
 const MAX_BATCHES_PER_RECEIVE: usize = 8;
@@ -76,7 +76,8 @@ impl Out for Sending<'_> {
 }
 
 impl Pump {
-    /// Creates a mesh on a socket, and returns it with the receiver for its events. Sets the socket to non-blocking mode.
+    /// Sets up the heartbeat protocol on `socket`, and switches the socket to non-blocking mode. Returns the pump and a receiver for
+    /// reachability events.
     ///
     /// # Errors
     /// [`ClusterError::Config`] when the socket cannot be used.
@@ -84,7 +85,7 @@ impl Pump {
         socket: Arc<UdpSocket>,
         config: MeshConfig,
     ) -> Result<(Self, mpsc::Receiver<Event>), ClusterError> {
-        // Without offload, because datagrams are short and each is one message, so the kernel has nothing to join.
+        // Disable UDP segmentation offload. Each datagram is a single short message, so the kernel has nothing to coalesce.
         let offload = Offload::NoSegmentation;
         let receive = ReceiveOptions { mtu: 256, batch: 32, offload, ..ReceiveOptions::default() };
         let receiver =
@@ -131,7 +132,7 @@ impl Pump {
                 for datagram in self.receiver.datagrams() {
                     out.stats.received += 1;
                     let bytes = if datagram.truncated { &[] } else { datagram.bytes };
-                    // Counted by the mesh.
+                    // The error can be ignored, because `Mesh::received` already counts rejected datagrams.
                     let _refused = mesh.received(bytes, datagram.from, now, &mut out);
                 }
             }
@@ -194,7 +195,7 @@ pub fn start(
     config: MeshConfig,
 ) -> Result<(MeshHandle, mpsc::Receiver<Event>), ClusterError> {
     let runtime = tokio::runtime::Handle::try_current().map_err(|error| socket_error(&error))?;
-    // The runtime's own handle of the socket, which only reports when it is readable.
+    // Give Tokio a clone of the socket, used only to wait for readability. The pump does the actual I/O.
     let ready = socket.try_clone().map_err(|error| socket_error(&error))?;
     let (pump, event_receiver) = Pump::new(Arc::new(socket), config)?;
     let _entered = runtime.enter();
@@ -212,12 +213,12 @@ async fn run(mut pump: Pump, socket: tokio::net::UdpSocket, period: Duration) {
             () = &mut tick => {
                 tick.set(sleep_until_next_period(period));
                 pump.send_with(|mesh, out| mesh.tick_in_period(period_number(period), boot_clock(), out));
-                // After an error of the socket, datagrams may still be waiting.
+                // Also receive on every tick, because a socket error may have left datagrams unread.
                 let _more = pump.receive(boot_clock());
             }
             ready = socket.readable() => {
                 let Ok(()) = ready else { return };
-                // When no datagram is left, wait until the socket is readable again.
+                // Return `WouldBlock` once the socket is drained, so that Tokio clears the readiness flag and waits for the next datagram.
                 let _drained = socket.try_io(Interest::READABLE, || {
                     if pump.receive(boot_clock()) { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
                 });
@@ -245,7 +246,7 @@ impl MeshHandle {
         self.shared.lock().mesh.secret(id, secret);
     }
 
-    /// Forgets a peer and its secrets.
+    /// Removes peer `id` and the secrets that authenticate its heartbeats.
     pub fn forget(&self, id: RaftId) {
         self.shared.lock().mesh.forget(id);
     }

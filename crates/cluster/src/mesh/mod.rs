@@ -1,4 +1,4 @@
-//! The mesh measures which members answer and how far away they are. It uses small datagrams beside Raft.
+//! The mesh measures the reachability and round-trip time of members. It exchanges small UDP heartbeats, independently of Raft.
 //!
 //! ```text
 //! tick, every 250 ms:  heartbeat ──> each peer ──> reply     the round trip of the pair that answered; its share is the loss
@@ -6,11 +6,11 @@
 //!                      heartbeat ──> another peer ──> the peer that is silent ──> back the same way, 3 hops at most
 //!                      a reply comes: Relayed, else: Suspect
 //! ```
-//! From six members on, a peer that has answered is left out at some ticks, so that a member's work does not grow with the cluster.
+//! In clusters of six or more members, responsive peers are skipped on some ticks, so that a member's work does not grow with the cluster.
 //!
-//! The messages are those of [`straightway_packet::overlay`], one in each datagram, sealed for each pair of members (see `seal`). A
-//! datagram that is not authenticated changes nothing but a counter. Members trust each other: one that forwards a heartbeat could invent
-//! the answer.
+//! Each datagram holds one [`straightway_packet::overlay`] message, authenticated with a key that only its sender and receiver share (see
+//! `seal`). Unauthenticated datagrams are counted and dropped. Members must trust each other, because a member that relays a heartbeat
+//! could forge the reply.
 //!
 //! [`Mesh`] does no I/O. [`driver`] gives it a socket and a clock, and [`discovery`] can find addresses of members on the local network.
 pub mod discovery;
@@ -45,9 +45,9 @@ pub const MAX_HOPS: u32 = 3;
 /// The configuration of the heartbeat protocol: this node's identity, the interval and the timeout.
 #[derive(Debug, Clone, Copy)]
 pub struct MeshConfig {
-    /// This node.
+    /// This node's member ID.
     pub me: RaftId,
-    /// The node's key.
+    /// This node's public key.
     pub key: NodeKey,
     /// The minimum interval between heartbeats to each peer.
     pub period: Duration,
@@ -65,7 +65,7 @@ impl MeshConfig {
 /// A change in a peer's reachability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// A peer has not answered for too long, neither directly nor through another member.
+    /// A peer is suspected to be down, because no heartbeat reply arrived in time, either directly or through another member.
     Suspected {
         /// The peer.
         peer: RaftId,
@@ -95,8 +95,8 @@ pub trait Out {
     fn event(&mut self, event: Event);
 }
 
-/// Derives a node's MAC address, which identifies it in heartbeat messages, from its public key. The address is unicast and locally
-/// administered.
+/// Derives an Ethernet-style MAC address from a node's public key. The address identifies the node in heartbeat messages, and is marked as
+/// unicast and locally administered.
 pub fn mac_address(key: &NodeKey) -> MacAddr {
     let hash = blake3::derive_key("straightway mesh address 1", &key.0);
     let mut address = [0; 6];

@@ -8,8 +8,8 @@ use super::seal::SealKeys;
 use crate::ids::RaftId;
 use crate::lease::BootTime;
 
-/// Maximum number of shared secrets that are accepted per peer. Each new connection yields a new secret, and the two sides do not switch at
-/// the same moment.
+/// Maximum number of shared secrets that are accepted per peer. Older secrets must stay valid, because each new connection yields a new
+/// secret and the two sides do not switch to it at the same moment.
 const MAX_SECRETS: usize = 4;
 /// Maximum number of heartbeats that may be unanswered at a time.
 const MAX_PENDING_PROBES: usize = 32;
@@ -29,7 +29,7 @@ pub enum Reach {
         /// Number of times that the heartbeat and its reply were relayed, in total.
         hops: u32,
     },
-    /// The peer has answered nothing for too long.
+    /// The peer is suspected to be down, because it has answered no heartbeat within the timeout.
     Suspect,
 }
 
@@ -86,9 +86,9 @@ pub(super) struct MeshPeer {
     pub(super) via: (RaftId, u32),
     /// When this node began to send heartbeats to the peer.
     pub(super) since: Option<BootTime>,
-    /// When the peer last answered directly, or its heartbeat was skipped.
+    /// When the peer last answered a heartbeat directly. Skipping a heartbeat to a responsive peer also counts as an answer.
     pub(super) last_direct: Option<BootTime>,
-    /// Whether no direct answer has arrived since the last heartbeat.
+    /// Whether this node has sent a heartbeat and is still waiting for a direct reply.
     is_awaited: bool,
     pub(super) last_relayed: Option<BootTime>,
     pub(super) reach: Reach,
@@ -141,8 +141,8 @@ impl MeshPeer {
         self.is_awaited = true;
     }
 
-    /// Skips one heartbeat and treats the peer as having replied. Returns `false` and does nothing if a reply is outstanding or the peer is
-    /// not directly reachable.
+    /// Skips one heartbeat to save traffic, and treats the peer as having replied. Returns `false` and does nothing if a reply is
+    /// outstanding or the peer is not directly reachable.
     pub(super) fn skip_heartbeat(&mut self, now: BootTime) -> bool {
         if self.is_awaited || self.reach != Reach::Direct {
             return false;
@@ -158,8 +158,8 @@ impl MeshPeer {
         probe.open = false;
         let measured = if probe.relayed { &self.relayed } else { &self.direct }.smoothed.is_some();
         let late = probe.late;
-        // Before the first measurement, every answer may be late, because the distance is unknown. After that, a late answer does not
-        // measure the path, because its sender or this node was asleep.
+        // Ignore a late reply, because it reflects a pause of the peer or of this node rather than the path's latency. Accept it if no
+        // round-trip time is known yet, because every reply from a distant peer may look late until then.
         if late && measured {
             return None;
         }
@@ -199,8 +199,9 @@ impl MeshPeer {
         self.outcomes = ((bits << 1) | u64::from(answered), (count + 1).min(u64::BITS));
     }
 
-    /// Whether the direct path to the peer may be down: the peer is already relayed or suspected, or has been silent for `doubt` plus the
-    /// expected round-trip time.
+    /// Returns whether the direct path to the peer may be down. This is the case if the peer is already relayed or suspected, or has been
+    /// silent for the timeout `doubt` plus the expected round-trip time. Silence counts only from `awake_since`, when this node started or
+    /// last resumed from a pause.
     pub(super) fn may_be_unreachable(
         &self,
         now: BootTime,
@@ -216,7 +217,8 @@ impl MeshPeer {
     }
 
     /// Determines whether the peer is reachable directly, through a relay, or not at all. A path is down after silence for `limit` plus the
-    /// expected round-trip time. If this node was paused, the timeout for the current path restarts at `awake_since`.
+    /// expected round-trip time. On the path in use, silence counts only from `awake_since`, when this node started or last resumed from a
+    /// pause.
     pub(super) fn reachability(
         &self,
         now: BootTime,
@@ -235,7 +237,7 @@ impl MeshPeer {
         if within(self.last_relayed, was_relayed, self.relayed.reply_timeout()) {
             return Reach::Relayed { via: self.via.0, hops: self.via.1 };
         }
-        // It has not been sent heartbeats for long enough to decide.
+        // A new peer stays `Unknown` until this node has been sending it heartbeats for a full timeout.
         let waiting = self.since.is_none() || within(self.since, true, Duration::ZERO);
         if self.reach == Reach::Unknown && waiting { Reach::Unknown } else { Reach::Suspect }
     }

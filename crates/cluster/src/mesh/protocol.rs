@@ -1,4 +1,4 @@
-//! The mesh without I/O: takes datagrams and the time, returns datagrams and events.
+//! The heartbeat protocol between members, without I/O. It takes datagrams and the current time, and produces datagrams and events.
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ impl Mesh {
         }
     }
 
-    /// Forgets a peer and its secrets.
+    /// Removes peer `id` and the secrets that authenticate its heartbeats.
     pub fn forget(&mut self, id: RaftId) {
         self.peers.retain(|peer| peer.id != id);
     }
@@ -104,8 +104,8 @@ impl Mesh {
         self.tick_in_period(self.period_number + 1, now, out);
     }
 
-    /// Sends the heartbeats that are due in period `number`, and detects unresponsive peers. Members that number their periods alike send
-    /// their heartbeats at the same time.
+    /// Sends the heartbeats that are due, and detects unresponsive peers. `number` is the index of the current heartbeat period. If all
+    /// members use the same numbering, they send their heartbeats at the same time.
     pub(super) fn tick_in_period(&mut self, number: u128, now: BootTime, out: &mut impl Out) {
         let two = self.config.period.saturating_mul(2);
         let gap = self.last_tick.is_none_or(|last| now.since(last) > two);
@@ -131,7 +131,7 @@ impl Mesh {
             let heartbeat = Heartbeat { duration_ms, id: 0, hops: 0, source: self.mac };
             self.probe(place, place, heartbeat, now, out);
             let peer = &self.peers[place];
-            // Early enough to know another path before the direct one is given up.
+            // Also probe through a relay after two silent periods, so that an alternative path is known before the direct path times out.
             if peer.may_be_unreachable(now, self.awake_since, two) {
                 let to = peer.mac;
                 if let Some(relay) = self.pick_relay(|peer| peer.mac != to) {
@@ -161,8 +161,8 @@ impl Mesh {
         taken
     }
 
-    /// Sorts members by preference: this node, members that answer directly (the nearest first), those that are reached through others,
-    /// those without a measurement, and suspected ones last.
+    /// Sorts `ids` from most to least preferred: this node, directly reachable members (lowest round-trip time first), members reached
+    /// through a relay, unmeasured members, and members suspected to be down.
     pub fn nearest(&self, ids: &mut [RaftId]) {
         ids.sort_by_key(|id| {
             if *id == self.config.me {
@@ -253,7 +253,8 @@ impl Mesh {
             Control::Heartbeat(heartbeat) => (heartbeat, heartbeat.source),
             Control::HeartbeatReply(reply) => (reply.heartbeat, reply.sender),
         };
-        // A message that was not forwarded must come from its sender, and every sender must be a member.
+        // The message's author (`speaker`) must be a known peer. Unless the message was relayed, the author must also be the peer that
+        // delivered it (`neighbour`).
         let neighbour = self.peers[place].mac;
         let speaker =
             self.peers.iter().position(|peer| peer.mac == origin).ok_or(Reject::Misaddressed)?;
@@ -303,7 +304,8 @@ impl Mesh {
         Ok(())
     }
 
-    /// Forwards a message one hop further, to its receiver or towards it.
+    /// Relays a message that `origin` addressed to `to` and that `neighbour` delivered to this node. The message goes straight to `to` if
+    /// that peer is directly reachable, and through another relay otherwise.
     fn forward(
         &mut self,
         neighbour: MacAddr,
@@ -344,7 +346,7 @@ impl Mesh {
         self.peers.iter().enumerate().filter(direct).nth(chosen).map(|(place, _)| place)
     }
 
-    /// Sends a heartbeat to a peer, directly or through another one.
+    /// Sends a heartbeat to the peer `target` through the peer `by`. Both are indexes into `peers`, and are equal for a direct heartbeat.
     fn probe(
         &mut self,
         target: usize,
@@ -378,7 +380,7 @@ impl Mesh {
         true
     }
 
-    /// Updates how a peer is reached, and reports a change as an event.
+    /// Recomputes the reachability of the peer at index `place`, and reports a change as an event.
     fn update_reachability(&mut self, place: usize, now: BootTime, out: &mut impl Out) {
         let reach = self.peers[place].reachability(now, self.awake_since, self.silence_timeout());
         let peer = &mut self.peers[place];

@@ -25,7 +25,7 @@ pub enum Reject {
     Unasked,
     /// Relaying the datagram would exceed the hop limit.
     TooFar,
-    /// The datagram was to be forwarded, but there is no path or too many messages are being forwarded.
+    /// The datagram could not be relayed, because there is no route to its destination or this tick's relay limit is reached.
     NoWay,
 }
 

@@ -1,11 +1,12 @@
-//! Authenticates messages: each has a counter, the sender's number, and a code that only sender and receiver can compute.
+//! Authenticates heartbeat datagrams with a trailer that holds a counter, the sender's ID and a message authentication code.
 //!
 //! ```text
 //! 0  46 or 52 message, as `straightway_packet::overlay` has it
 //! +0  1 version: 1    +1  8 counter    +9  8 sender    +17  16 BLAKE3 of all before, keyed           big-endian
 //! ```
-//! Each direction between two members has a key of its own under each secret. So a message that is sent back to its sender, or forwarded to
-//! another member, is a forgery there. The counter grows with each message under a key, and each value is accepted once.
+//! Two members derive a separate key for each direction from their shared secret. A datagram therefore fails authentication if it is
+//! reflected to its sender or redirected to another member. To prevent replays, the counter increases with each message under a key, and
+//! each value is accepted only once.
 use super::Datagram;
 use crate::ids::RaftId;
 
@@ -17,7 +18,8 @@ pub const MAX_DATAGRAM: usize = 52 + TRAILER_BYTES;
 const VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 
-/// The keys and counters of both directions between two members, derived from one secret.
+/// The send and receive keys that authenticate datagrams between this node and one peer, with their replay counters. Both keys are derived
+/// from one shared secret.
 #[derive(Clone)]
 pub(super) struct SealKeys {
     secret: [u8; 32],
@@ -58,7 +60,7 @@ impl SealKeys {
     /// Whether the datagram's authentication code is valid for these keys.
     pub(super) fn verify(&self, sealed: &SealedDatagram<'_>) -> bool {
         let expected = mac(&self.receive, sealed.message, &sealed.trailer[..17]);
-        // Compare all bytes, so that the time does not depend on the first difference.
+        // Compare in constant time, so that the timing does not reveal which byte differs first.
         let pairs = expected.iter().zip(&sealed.trailer[17..]);
         pairs.fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
     }
@@ -130,7 +132,7 @@ impl ReplayWindow {
             return true;
         }
         let bit = u32::try_from(self.highest - counter).ok().and_then(|n| 1u64.checked_shl(n));
-        // 0 is never sent.
+        // Reject counter 0, because senders start counting at 1.
         match bit {
             Some(bit) if counter > 0 && self.taken & bit == 0 => {
                 self.taken |= bit;

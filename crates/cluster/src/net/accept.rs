@@ -1,4 +1,4 @@
-//! Accepts incoming connections up to the end of the handshake, within limits for all addresses together and for each address.
+//! Accepts incoming connections and completes their handshakes, subject to global and per-address limits.
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -41,12 +41,12 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
             protocols.is_empty() || protocols.iter().any(|protocol| protocol == JOIN_ALPN);
         let now = Instant::now();
         let ip = address.ip();
-        // A sender with forged addresses could use up the places of all members, or of one of them. So an address must be validated
-        // before it takes the second half of any share, and before it counts as an attempt to join.
+        // Spoofed source addresses could exhaust the global connection limits, or the limits for one member's address. Require address
+        // validation (a QUIC Retry) once half of any limit is used, and before counting a join attempt.
         if !incoming.remote_addr_validated()
             && (half_open.is_busy(ip) || gate.is_busy(ip, now) || may_join)
         {
-            // `retry` fails only for addresses that are validated already.
+            // The result can be ignored, because `retry` fails only if the address is already validated.
             drop(incoming.retry());
             continue;
         }
@@ -70,7 +70,8 @@ fn offered_protocols(incoming: &Incoming) -> Vec<Bytes> {
     asked.into_iter().flatten().map_while(Result::ok).collect()
 }
 
-/// Completes the handshake and serves the connection.
+/// Completes the handshake, then serves the connection as a member connection or a join request. `shaking` counts the connection against
+/// the limit on concurrent handshakes.
 async fn handle_incoming(
     shared: Arc<NetworkState>,
     incoming: Incoming,
@@ -123,7 +124,7 @@ async fn complete_handshake(
     }
     match accepting.await {
         Ok(connection) => return Some(connection),
-        // `MembersOnly` has counted it.
+        // The `MembersOnly` hook rejected the connection and has already counted the refusal.
         Err(ConnectingError::LocallyRejected { .. }) => {}
         Err(ConnectingError::ConnectionError { source, .. }) => failed(&source),
         Err(error) => refuse(Refusal::Handshake, &error),

@@ -23,7 +23,7 @@ impl Backoff {
     pub(crate) fn next_delay(&mut self) -> Duration {
         let wait = self.next;
         self.next = (wait * 2).min(self.longest);
-        // Xorshift: enough to tell nodes apart.
+        // A xorshift generator is sufficient, because the jitter only has to differ between nodes.
         self.seed ^= self.seed << 13;
         self.seed ^= self.seed >> 7;
         self.seed ^= self.seed << 17;

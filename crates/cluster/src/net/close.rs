@@ -1,4 +1,4 @@
-//! Why a connection is closed, as a number that the other side understands.
+//! The codes that tell a peer why its connection was closed.
 use std::fmt;
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ codes! {
     Stopping = 64, "this node is being stopped";
     /// The connecting node's public key does not belong to a member.
     NotAMember = 65, "not a member of this cluster; a node joins with a ticket";
-    /// The key belonged to a member that was removed.
+    /// The peer's public key belongs to a member that was removed from the cluster.
     Removed = 66, "this node was removed from the cluster";
     /// The connecting node belongs to a different cluster.
     OtherCluster = 67, "this is another cluster";
@@ -65,7 +65,7 @@ codes! {
     WrongNumber = 69, "the member number does not belong to this key";
     /// The connection did not begin with a valid `Hello` frame in time.
     NoHello = 70, "a connection begins with a hello";
-    /// The peer broke the wire format, or sent a message that no member sends.
+    /// The peer violated the wire format, or sent a message that the protocol does not allow.
     Protocol = 71, "broke the protocol";
     /// The connection is being replaced by a newer connection.
     Superseded = 72, "a newer connection took the place of this one";

@@ -1,4 +1,4 @@
-//! The configuration of a network.
+//! The configuration of the network between cluster members.
 use std::net::SocketAddr;
 
 use iroh::SecretKey;
@@ -11,15 +11,15 @@ use crate::ids::{ClusterId, RaftId, StorageId};
 pub struct LocalNode {
     /// The node's cluster.
     pub cluster: ClusterId,
-    /// The node's member number.
+    /// The node's member ID.
     pub raft_id: RaftId,
-    /// The id of the node's log.
+    /// The ID of the node's on-disk Raft log.
     pub storage: StorageId,
     /// The node's boot counter, which grows with each start.
     pub boot: u64,
 }
 
-/// The options of a network.
+/// The settings for this node's connections to other cluster members.
 #[derive(Debug, Clone)]
 pub struct NetConfig {
     /// The UDP address to listen on.
@@ -28,7 +28,7 @@ pub struct NetConfig {
     pub secret: SecretKey,
     /// The node's identity.
     pub node: LocalNode,
-    /// The limits.
+    /// The network's size limits, queue capacities and timeouts.
     pub limits: NetLimits,
 }
 

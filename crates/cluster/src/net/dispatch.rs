@@ -1,4 +1,4 @@
-//! Handles the messages of a member: connects the wire crate's handler with the queues of the network and of the node.
+//! Dispatches the messages received from a member: Raft messages go to the node's queue, and RPCs go to the RPC service.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -34,8 +34,8 @@ impl Dispatcher {
         let inbox = LaneInbox { shared: Arc::clone(shared), peer: Arc::clone(peer), lane, kept };
         let inbox = Arc::new(inbox);
         let calls = Calls(Arc::clone(shared), Arc::clone(peer));
-        // This limit holds for one connection. The service limits the calls of all connections together, and refuses further ones with a
-        // reason.
+        // Set this per-connection RPC limit one above the service's limit, so that the service rejects excess calls first. The service
+        // counts the calls on all of the peer's connections, and gives a reason when it refuses one.
         let max_calls = shared.limits.calls_answered.saturating_add(1);
         let pending = peer.calls.clone();
         let metrics = Arc::clone(&shared.wire);
@@ -46,7 +46,8 @@ impl Dispatcher {
 
     /// Handles a received message. Waits while the node's queue is full, which applies backpressure to the peer.
     ///
-    /// `kept` is the size of the buffer that a slice of the frame's payload keeps alive.
+    /// `kept` is the size in bytes of the receive buffer behind the frame's payload. Any slice of the payload keeps that whole buffer
+    /// alive.
     pub(crate) async fn dispatch(
         &mut self,
         frame: Frame,
@@ -72,10 +73,11 @@ impl Dispatcher {
             let frames = self.out.finish().first_mut().map(std::mem::take);
             self.out.clear();
             if let (Some(frames), Some(out)) = (frames, peer.out_lane(*lane)) {
-                // Copied, because `out` reuses its memory.
+                // Copy the response frames, because `self.out` reuses its buffer.
                 let frames = Bytes::copy_from_slice(&frames);
                 let alive = kind == MessageType::Heartbeat;
-                // Dropped if there is no room. That says nothing about whether the peer can be reached.
+                // The response is dropped if the send queue is full. The drop is not reported, because it does not mean that the peer is
+                // unreachable.
                 out.put(if alive {
                     OutgoingMessage::Echo(frames)
                 } else {
@@ -108,7 +110,7 @@ impl Dispatcher {
                 }
                 Ok(())
             }
-            // Pings, and answers to abandoned calls.
+            // The remaining events need no action: they are pings, and responses to abandoned RPCs.
             _ => Ok(()),
         }
     }
@@ -123,8 +125,9 @@ struct LaneInbox {
     shared: Arc<NetworkState>,
     peer: Arc<Peer>,
     lane: Lane,
-    /// The size of the receive buffer that a slice of the current frame keeps alive. It is passed on with the decoded message instead of
-    /// being charged to the peer's memory budget, because most messages keep no slice and would be greatly overcharged.
+    /// The size in bytes of the receive buffer behind the current frame. Any slice of the frame keeps that whole buffer alive. The size is
+    /// passed on with the decoded message. It is not charged to the peer's memory budget, because most messages hold no slice and would be
+    /// greatly overcharged.
     kept: AtomicUsize,
 }
 
@@ -172,18 +175,19 @@ impl LaneInbox {
             )));
         }
         let kind = message.get_msg_type();
-        // The announcement of a snapshot travels on the append lane, in place of the entries. The snapshot's bytes do not.
+        // `MsgSnapshot` only announces a snapshot in place of log entries, so it arrives on the connection for entries. The snapshot's data
+        // is transferred separately.
         let expected =
             if kind == RaftType::MsgSnapshot { Some(Lane::Append) } else { lane_of(kind) };
         if expected != Some(lane) {
             return Err(wrong(format!("a {kind:?} is not allowed on the {lane:?} lane")));
         }
-        // Copied, so that the short mark of a read does not keep the whole frame in memory.
+        // Copy the context (a short ID for a linearizable read), so that it does not keep the whole frame in memory.
         if !message.context.is_empty() {
             count_copied(message.context.len(), Reason::Gather);
             message.context = Bytes::copy_from_slice(&message.context);
         }
-        // A message without a slice of the frame keeps none of its memory.
+        // Only entries and snapshot data point into the receive buffer. A message with neither does not keep that buffer alive.
         let snapshot = message.get_snapshot().data.len();
         let slices = snapshot > 0 || !message.get_entries().is_empty();
         let frame_bytes = if slices { self.kept.load(Ordering::Relaxed) } else { len };

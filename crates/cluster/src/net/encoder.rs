@@ -22,7 +22,7 @@ pub(crate) struct EncodedMessage {
     pub(crate) streamed: bool,
 }
 
-/// Encodes frames into memory that is reused.
+/// Encodes outgoing messages as frames in a reusable buffer.
 #[derive(Debug)]
 pub(crate) struct Encoder {
     pub(crate) segments: Segments,
@@ -119,7 +119,7 @@ impl Encoder {
     }
 
     fn encode_raft(&mut self, message: &Message) -> Result<usize, WireError> {
-        // Without a checksum, because QUIC has authenticated every byte.
+        // Omit the frame checksum, because QUIC already authenticates every byte.
         let header = MessageHeader::new(MessageType::RaftMessage).without_sum();
         self.stream = self.stream.wrapping_add(1);
         if self.compressor.is_some() {

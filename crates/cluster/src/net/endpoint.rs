@@ -1,4 +1,4 @@
-//! The QUIC endpoint: no relay, no look-ups, members only.
+//! The QUIC endpoint for connections between members. It uses no relay servers or address lookup services.
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,18 +36,20 @@ pub(crate) fn lane_of_alpn(protocol: &[u8]) -> Option<Lane> {
     LANES.into_iter().find(|lane| alpn(*lane) == protocol)
 }
 
-/// The prefix of an extra ALPN name that identifies the node being dialled. That name is never negotiated.
+/// The prefix of an extra ALPN name by which a client says which node it wants to reach. The name is only read from the handshake, and is
+/// never selected as the protocol.
 pub(crate) const ADDRESSEE_ALPN_PREFIX: &[u8] = b"straightway/to/";
 
-/// Builds the extra ALPN name that identifies the node being dialled. The QUIC library tries every address that a peer has ever had, and
-/// uses the first responder. With this name, another member that now has such an address knows to ignore the handshake.
+/// Builds an extra ALPN name that identifies the node being dialled, so that other nodes can ignore the handshake. This is needed because
+/// the QUIC library tries every address that a peer has ever had and uses the first responder. An old address may now belong to another
+/// member.
 pub(crate) fn addressee_alpn(key: PublicKey) -> Vec<u8> {
     [ADDRESSEE_ALPN_PREFIX, &blake3::derive_key("straightway addressee 1", key.as_bytes())[..8]]
         .concat()
 }
 
-/// The flow-control window of one stream, in bytes. With 3 MiB or more, a slow reader can exceed the QUIC library's limit of 1024 gaps per
-/// stream buffer, which counts packets, and the connection is closed.
+/// The flow-control window of one stream, in bytes. It must stay below 3 MiB. The QUIC library closes a connection if a stream's buffer has
+/// over 1024 gaps, and counts buffered packets as gaps. A slow reader can reach that limit with a 3 MiB window.
 const STREAM_WINDOW: u32 = 1 << 20;
 /// The connection-level flow-control window, in bytes, for connections that carry Raft messages and RPCs.
 const LANE_WINDOW: u32 = 4 << 20;
@@ -67,9 +69,11 @@ fn build_transport_config(
     send_window: u32,
 ) -> QuicTransportConfig {
     let idle = IdleTimeout::try_from(limits.idle).ok();
-    // Later than a lane's ping, and later on one side, because keep-alives that are due together would all be sent.
+    // Delay QUIC's keep-alive until after the application's own ping, and by a different amount on each side. If these timers expired
+    // together, each would send a packet.
     let delay = limits.keep_alive / if side == Side::Client { 8 } else { 4 };
-    // A lane's answers take another connection, so a delayed acknowledgement cannot join them, and only wakes both sides once more.
+    // Ask for immediate ACKs, except when sending objects. Responses use a separate connection, so a delayed ACK could not be piggybacked
+    // on them and would only wake both sides again.
     let mut at_once = AckFrequencyConfig::default();
     at_once.ack_eliciting_threshold(VarInt::from_u32(0));
     let sends_objects = send_window == BULK_WINDOW;
@@ -96,7 +100,7 @@ struct MembersOnly {
 
 impl EndpointHooks for MembersOnly {
     async fn after_handshake<'a>(&'a self, connection: &'a Connection) -> AfterHandshakeOutcome {
-        // A connection that this node dialled was authenticated by the peer's key.
+        // Skip the membership check for join requests and outbound connections. Dialling has already authenticated the peer by its key.
         if connection.side() == Side::Client || connection.alpn() == JOIN_ALPN {
             return AfterHandshakeOutcome::accept();
         }
@@ -129,7 +133,7 @@ pub(crate) async fn bind(
     let builder = Endpoint::builder(presets::Minimal)
         .secret_key(secret.clone())
         .alpns(alpns.map(<[u8]>::to_vec).collect())
-        // On accepted connections this node sends the objects that peers request.
+        // Use the large send window, because this node sends requested objects over the connections that it accepts.
         .transport_config(build_transport_config(limits, Side::Server, LANE_WINDOW, BULK_WINDOW))
         .hooks(MembersOnly { members, refusals });
     bind_to(builder, address).await
@@ -163,12 +167,12 @@ async fn bind_to(
     Box::pin(builder.bind()).await.map_err(|error| cannot(format!("{error:#}")))
 }
 
-/// Why a peer could not be connected.
+/// The reason why a connection attempt to a peer failed.
 #[derive(Debug)]
 pub(crate) struct NotDialled {
     /// The peer's reason for closing, if it was reached.
     pub(crate) closed: Option<CloseReason>,
-    /// No node answered at the address; it may not have started yet.
+    /// Whether nothing answered at the peer's address, for example because the peer has not started yet.
     pub(crate) silent: bool,
     /// Whether the peer aborted the handshake, which it does when its limits on new connections are exceeded.
     pub(crate) busy: bool,
@@ -204,7 +208,7 @@ impl NotDialled {
     }
 }
 
-/// Dials `key` at any of `addresses`.
+/// Connects to the node with the public key `key` at any of `addresses`, using the ALPN name `protocol`.
 pub(crate) async fn dial(
     endpoint: &Endpoint,
     key: NodeKey,
@@ -238,7 +242,7 @@ pub(crate) async fn dial(
             other => NotDialled::other(format!("{other:#}")),
         })
     };
-    // Boxed, because the library's futures are large.
+    // Box the future, because the QUIC library's futures are large.
     match tokio::time::timeout(limits.dial, Box::pin(dialled)).await {
         Ok(dialled) => dialled,
         Err(_) => Err(NotDialled::silent(format!("no answer within {:?}", limits.dial))),

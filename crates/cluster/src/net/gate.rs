@@ -1,4 +1,4 @@
-//! Limits the rate of new connections, for all addresses together and for each address. The caller passes the time.
+//! Limits the rate of new connections, globally and per IP address. The caller supplies the current time.
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -70,7 +70,7 @@ impl RateLimiter {
             }
             self.swept = Some(now);
             let per_address = self.per_address;
-            // Forget full buckets, because a new one would be the same.
+            // Evict the addresses whose token bucket has refilled. This loses nothing, because a new bucket also starts full.
             self.addresses.retain(|_, bucket| {
                 bucket.refill(per_address, now);
                 bucket.tokens < per_address.burst

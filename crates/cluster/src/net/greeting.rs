@@ -1,8 +1,9 @@
-//! The greeting by which two nodes that share a secret learn each other's keys. It uses TCP, because QUIC can only dial a known key.
+//! A handshake in which two nodes that share the cluster secret learn each other's public keys. It uses TCP, because the QUIC library can
+//! dial only a node whose key is known.
 //!
-//! Both sides send the protocol's name and a nonce. Then the client sends its message, and the server answers if that was authentic. A
-//! message is its length (16 bits, big-endian), JSON, and a MAC over the sender's side, both nonces and the JSON. So the secret is never
-//! sent, and a message can be neither replayed nor reflected. Messages are not encrypted.
+//! Both sides send the protocol name and a nonce. The client then sends its message, and the server answers if that message is authentic.
+//! Each message consists of a length (16 bits, big-endian), JSON, and a MAC that covers the sender's role, both nonces and the JSON. The
+//! secret is never sent, and a message can be neither replayed nor reflected. Messages are not encrypted.
 use std::{fmt, io};
 
 use serde::Serialize;
@@ -26,7 +27,7 @@ const REFUSED_BY_MEMBER: &[u8] = b"member";
 pub struct ClusterSecret([u8; 32]);
 
 impl ClusterSecret {
-    /// Derives the secret from an operator's text.
+    /// Derives the cluster secret from the passphrase that the operator configured.
     ///
     /// # Errors
     /// [`ClusterError::Config`] if it has fewer than 32 bytes.
@@ -73,8 +74,8 @@ pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
     receive(&mut stream, &keys.server).await
 }
 
-/// Runs the server side of the discovery handshake. Sends `local_message` only to a client that knows the cluster secret. The caller must
-/// apply a timeout.
+/// Runs the server side of the discovery handshake. Sends `local_message` only to a client that knows the cluster secret. Other clients
+/// learn only whether this node belongs to a cluster (`is_member`). The caller must apply a timeout.
 pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     secret: &ClusterSecret,
@@ -87,7 +88,7 @@ pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
     if matches!(greeted, GreetingOutcome::Proved(_)) {
         send(&mut stream, &keys.server, &serde_json::to_vec(local_message)?).await?;
     } else {
-        // With a real key, any stranger could fetch a MAC against which to guess.
+        // Use an all-zero key for the refusal. A MAC made with the real key would let any client brute-force the secret offline.
         send(&mut stream, &[0; 32], if is_member { REFUSED_BY_MEMBER } else { b"" }).await?;
     }
     Ok(greeted)
@@ -148,7 +149,7 @@ async fn receive<T: DeserializeOwned>(
     let mut mac = [0; 32];
     stream.read_exact(&mut message).await?;
     stream.read_exact(&mut mac).await?;
-    // Hashes are compared in constant time.
+    // `blake3::Hash` compares in constant time, so this check does not leak the expected MAC.
     if blake3::keyed_hash(key, &message) == mac {
         Ok(GreetingOutcome::Proved(serde_json::from_slice(&message)?))
     } else {

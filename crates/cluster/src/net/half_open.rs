@@ -11,7 +11,7 @@ struct Counts {
     per_address: HashMap<IpAddr, usize>,
 }
 
-/// Handshakes in progress.
+/// Counts the handshakes in progress, and limits them globally and per IP address.
 #[derive(Debug)]
 pub(crate) struct HalfOpen {
     all: usize,

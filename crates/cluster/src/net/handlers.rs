@@ -1,4 +1,4 @@
-//! The parts of the node that answer peers: calls, transfers, and requests to join.
+//! The handlers for requests from peers: RPCs, object and snapshot transfers, and join requests.
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,16 +22,16 @@ pub trait Service: fmt::Debug + Send + Sync + 'static {
 
 /// Handles the streams that peers open on the bulk connection, which carries objects and snapshots.
 pub trait BulkHandler: fmt::Debug + Send + Sync + 'static {
-    /// Serves one transfer, to its end.
+    /// Serves one object or snapshot transfer that `peer` has opened. The future completes when the transfer ends.
     fn serve(&self, peer: RaftId, send: SendStream, receive: RecvStream) -> BoxFuture<'_, ()>;
 }
 
-/// The parts of the node that answer peers.
+/// The handlers to which the network passes incoming RPCs, transfers and join requests.
 #[derive(Debug, Clone)]
 pub struct Handlers {
     /// Handles RPCs.
     pub service: Arc<dyn Service>,
-    /// Serves transfers.
+    /// Serves object and snapshot transfers.
     pub bulk: Arc<dyn BulkHandler>,
     /// Admits nodes that join.
     pub join: Arc<dyn JoinService>,

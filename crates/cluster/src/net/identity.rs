@@ -1,4 +1,4 @@
-//! The identity of this node: its key, and the small record beside it, in a locked data folder.
+//! This node's identity: its key pair and its persistent metadata (the node record), stored in a locked data folder.
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ const MAX_RECORD_BYTES: u64 = 256 << 10;
 pub struct NodeRecord {
     /// The cluster that the node belongs to; `None` before it has joined.
     pub cluster: Option<ClusterId>,
-    /// The node's member number; 0 before it has joined.
+    /// The node's member ID, or 0 before it has joined.
     pub raft_id: RaftId,
     /// The ID of the node's Raft log. It is saved before joining, so that a retried join request carries the same ID.
     pub storage: Option<StorageId>,
@@ -89,13 +89,13 @@ impl Stored {
     }
 }
 
-/// A node's key and record. Its data folder is locked as long as this lives.
+/// A node's key pair and persistent metadata. The data folder stays locked until this value is dropped.
 #[derive(Debug)]
 pub struct Identity {
     folder: PathBuf,
     secret: SecretKey,
     record: NodeRecord,
-    /// Keeps the lock.
+    /// The open lock file. Closing it releases the lock on the data folder.
     _lock: File,
 }
 
@@ -155,7 +155,7 @@ impl Identity {
         &self.record
     }
 
-    /// Changes the record durably. After an error, the former record is still in force.
+    /// Applies `change` to the node's metadata and saves the result durably. On error, the previous metadata stays in effect.
     ///
     /// # Errors
     /// [`ClusterError::File`].
@@ -216,7 +216,8 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
     let read = |error| ClusterError::file("read", path)(error);
     let mode = file.metadata().map_err(read)?.permissions().mode() & 0o777;
     if has_fs_group_mode(path, mode) {
-        // This fails if pods run as changing users. The group is then how the node reads its key.
+        // Try to undo the group access that Kubernetes added, and ignore a failure. The call fails if the pod's user has changed, in which
+        // case the node needs group access to read its key.
         let _ = file.set_permissions(fs::Permissions::from_mode(0o600));
     } else if mode & 0o077 != 0 {
         return Err(ClusterError::Config {
@@ -226,7 +227,7 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
             ),
         });
     }
-    // Reads one byte more than a key has, to notice a file that is too long.
+    // Read slightly more than a valid key file holds, so that an oversized file is detected.
     let mut text = Vec::with_capacity(68);
     Read::by_ref(&mut file).take(67).read_to_end(&mut text).map_err(read)?;
     let key = HEXLOWER.decode(text.trim_ascii_end()).ok().and_then(|key| key.try_into().ok());
@@ -279,7 +280,7 @@ fn write_atomically(folder: &Path, name: &str, content: &[u8]) -> Result<(), Clu
     let path = folder.join(name);
     let temporary = folder.join(format!("{name}.new"));
     let write = || -> io::Result<()> {
-        // Left behind by a start that was interrupted.
+        // Remove any temporary file that an interrupted run left behind.
         match fs::remove_file(&temporary) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

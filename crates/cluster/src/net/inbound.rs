@@ -25,11 +25,12 @@ use super::state::NetworkState;
 
 /// Maximum number of chunks that are read from a QUIC stream in one call.
 const MAX_CHUNKS_PER_READ: usize = 64;
-/// The minimum amount of memory that a slice of a received packet is assumed to keep alive, because QUIC receives several packets into one
-/// buffer.
+/// The minimum number of bytes that a slice of a received packet is assumed to keep alive. QUIC receives several packets into one buffer,
+/// and even a small slice retains that whole buffer.
 const MIN_RETAINED_BYTES: usize = 64 << 10;
 
-/// Validates a member's inbound connection, then handles its messages or transfers until it closes.
+/// Validates a member's inbound connection, then handles its messages or transfers until it closes. `shaking` counts against the limit on
+/// concurrent handshakes, and is released after validation.
 pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     lane: Lane,
@@ -55,7 +56,7 @@ pub(crate) async fn serve(
     };
     let mut stop = peer.stopped();
     let served = tokio::select! {
-        // Messages that have arrived are handled before the end of the connection is noticed.
+        // Poll the branches in order, so that received messages are handled before a closed connection ends the task.
         biased;
         // The peer was removed, and its connections have been closed already.
         _ = stop.wait_for(|stop| *stop) => Ok(()),
@@ -65,7 +66,7 @@ pub(crate) async fn serve(
                 Lane::Control | Lane::Append => reader.run(&shared, &peer, lane, features).await,
             }
         } => served,
-        // While the node is busy, the future above waits and would not notice the end of the connection.
+        // Watch for the close separately, because the future above does not notice it while waiting for a busy node.
         _ = connection.closed() => Ok(()),
     };
     peer.unregister_inbound(lane, &connection);
@@ -94,13 +95,13 @@ async fn accept_hello(
         None => return Err(no_hello("the stream ended".to_owned())),
     };
     let hello = Hello::decode(&frame.payload).map_err(|error| no_hello(error.to_string()))?;
-    // It may have been removed since the handshake.
+    // Check membership again, because the member may have been removed since the handshake.
     let Some(member) = shared.members.by_key(node_key(connection.remote_id())) else {
         return Err(ConnectionRefusal::uncounted(CloseCode::NotAMember));
     };
     check_hello(&shared.node, &member, &hello)
         .map_err(|code| ConnectionRefusal::new(Refusal::Hello, code, code.to_string()))?;
-    // Every member has a peer, unless this node is closing its network.
+    // Every member has a `Peer` entry, so a missing entry means that the network is shutting down.
     let Some(peer) = shared.peer(member.id) else {
         return Err(ConnectionRefusal::uncounted(CloseCode::Stopping));
     };
@@ -135,7 +136,8 @@ async fn serve_bulk(
     loop {
         let streams = connection.accept_bi().await;
         let (send, receive) = streams.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Done))?;
-        // One connection has no more streams than permits, but transfers of an older connection may still be under way.
+        // The stream limit keeps one connection within the available permits. This waits only if transfers from an older connection are
+        // still running.
         let permit = Arc::clone(&peer.served).acquire_owned().await;
         let permit = permit.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Stopping))?;
         let handler = Arc::clone(&shared.handlers.bulk);
@@ -152,7 +154,7 @@ async fn serve_bulk(
 struct Pieces {
     stream: RecvStream,
     read: Vec<Bytes>,
-    /// The pieces that are not parsed yet.
+    /// The indexes of the chunks in `read` that have not been passed to the parser yet.
     ready: Range<usize>,
 }
 
@@ -171,7 +173,7 @@ impl Source for Pieces {
     }
 }
 
-/// Reads messages.
+/// Reads framed messages from a member's inbound QUIC stream.
 struct Reader {
     messages: MessageReader<Pieces>,
     limits: Limits,
@@ -182,13 +184,14 @@ struct Reader {
 impl Reader {
     fn new(stream: RecvStream, limits: Limits) -> Self {
         let pieces = Pieces { stream, read: vec![Bytes::new(); MAX_CHUNKS_PER_READ], ready: 0..0 };
-        // Without an idle limit of its own, because QUIC ends silent connections.
+        // The reader needs no idle timeout, because QUIC already closes idle connections.
         let config = IoConfig { limits, idle: None, ..IoConfig::default() };
         let messages = MessageReader::of(pieces, config);
         Self { messages, limits, counted: ParserStats::default() }
     }
 
-    /// Dispatches messages until the connection ends. `features` are those that both sides support.
+    /// Dispatches messages until the connection ends. `features` holds the negotiated feature bits, which select the decompression
+    /// algorithm.
     async fn run(
         mut self,
         shared: &Arc<NetworkState>,
@@ -215,7 +218,7 @@ impl Reader {
             let len = frame.payload.len();
             let kept = if sliced && !compressed { len.max(MIN_RETAINED_BYTES) } else { len };
             dispatcher.dispatch(frame, kept).await?;
-            // Includes the time that the node was busy, because the peer waits for it.
+            // The processing time includes any wait for space in the node's queue, because that wait also delays the peer.
             shared.wire.processed(since.elapsed());
         }
         Ok(())

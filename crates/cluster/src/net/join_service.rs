@@ -1,4 +1,4 @@
-//! The request to join, its answers, and the trait that decides.
+//! Join requests, their responses, and the trait that decides whether a node may join the cluster.
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) const JOIN_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node that wants to join, as it describes itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joiner {
-    /// The id of the node's log.
+    /// The ID of the node's on-disk Raft log.
     pub storage: StorageId,
     /// The node's name.
     pub name: String,
@@ -29,11 +29,11 @@ pub struct Joiner {
     pub addresses: Vec<SocketAddr>,
     /// The address of the node's UDP heartbeat socket.
     pub mesh: Option<SocketAddr>,
-    /// The URL of the node's data listener.
+    /// The URL at which the node serves HTTP clients.
     pub http: String,
 }
 
-/// A node that has shown a ticket and asks to be admitted.
+/// A request to join the cluster, from a node that has proved that it holds a join ticket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRequest {
     /// The ticket that this join consumes.
@@ -51,7 +51,7 @@ pub struct JoinRequest {
 pub struct JoinAnswer {
     /// The id of the cluster that the node has joined.
     pub cluster: ClusterId,
-    /// The joiner's ID.
+    /// The member ID assigned to the joining node.
     pub raft_id: RaftId,
     /// All members.
     pub members: Vec<MemberAddress>,
@@ -93,7 +93,7 @@ pub enum JoinRefusal {
     /// The joiner's description of itself is not valid.
     #[error("the join request is not valid: {0}")]
     Invalid(String),
-    /// The cluster does not take this node.
+    /// The cluster permanently refuses this node, for the given reason.
     #[error("{0}")]
     Denied(String),
     /// The cluster cannot admit any node at the moment.
@@ -101,7 +101,7 @@ pub enum JoinRefusal {
     NotNow(String),
 }
 
-/// Decides about requests to join.
+/// Decides whether a node may join the cluster.
 pub trait JoinService: fmt::Debug + Send + Sync + 'static {
     /// Looks up a join ticket by its ID.
     fn ticket(&self, id: TicketId) -> BoxFuture<'_, Result<TicketGrant, JoinRefusal>>;

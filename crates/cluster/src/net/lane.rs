@@ -82,13 +82,13 @@ struct Waiting {
 pub(crate) struct OutLane {
     pub(crate) lane: Lane,
     waiting: Mutex<Waiting>,
-    /// Whether the lane is dialled even if the peer has not dialled its side.
+    /// Whether this node should keep the connection open even if the peer has not opened its own connection for this lane.
     required: AtomicBool,
-    /// Signals that the queue is not empty, or that there is a new reason to dial.
+    /// Wakes the sending task when a message is queued or the connection becomes needed.
     pub(crate) wake: Notify,
     /// Incremented to make the sending task close its connection and reconnect immediately.
     pub(crate) redial: watch::Sender<u64>,
-    /// Signals a new address of the peer, so that the task dials without further delay.
+    /// Notified when discovery finds a new address for the peer, so that the sending task skips its backoff and connects.
     pub(crate) hinted: Notify,
     /// Signals that the connection may be dead, so that the task sends a ping.
     pub(crate) doubted: Notify,
@@ -122,7 +122,7 @@ impl OutLane {
         }
     }
 
-    /// Keeps the lane connected from now on.
+    /// Marks the lane as required, so that the sending task opens its connection and keeps it open.
     pub(crate) fn require(&self) {
         if !self.required.swap(true, Ordering::AcqRel) {
             self.wake.notify_one();
@@ -158,8 +158,8 @@ impl OutLane {
         }
     }
 
-    /// Marks the peer as reported unreachable. Returns `true` only for the first call since the queue was last sent in full, so that each
-    /// outage is reported once.
+    /// Records that the peer is being reported as unreachable. Returns `false` if this outage was already reported. An outage ends once all
+    /// queued messages have been sent.
     pub(crate) fn mark_outage_reported(&self) -> bool {
         !self.reported_unreachable.swap(true, Ordering::Relaxed)
     }
@@ -247,7 +247,7 @@ impl OutLane {
     /// Marks the connection as down. Queued messages are dropped, and so are new messages until it reconnects.
     pub(crate) fn mark_disconnected(&self) {
         *self.connection.lock() = None;
-        // The next connection has a round-trip time of its own.
+        // Discard the pending ping and the round-trip time, because they do not apply to the next connection.
         *self.pinged.lock() = None;
         *self.round_trip.lock() = None;
         let dropped = {
@@ -265,7 +265,8 @@ impl OutLane {
         }
     }
 
-    /// Takes messages that may be sent between the chunks of a long message.
+    /// Moves queued messages into `batch`, up to about `bytes` in total. Takes only messages that may overtake a large message by being
+    /// sent between its chunks.
     pub(crate) fn drain_overtaking(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         self.waiting.lock().queue.drain_overtaking(batch, bytes);
     }

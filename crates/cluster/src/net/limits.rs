@@ -13,8 +13,9 @@ use crate::error::ClusterError;
 /// Number of maximum-size messages that a peer may have in flight on its control connection.
 const MAX_CONTROL_IN_FLIGHT: usize = 16;
 
-/// The lowest allowed message size limit for the append connection. It is twice the size of one batch of entries, to allow for per-entry
-/// overhead. With a lower limit, the batch that a lagging follower needs would always be dropped.
+/// The minimum value of `NetLimits::append_message`, the size limit for messages that carry Raft log entries. It is twice the size of one
+/// batch of entries, to allow for per-entry overhead. With a lower limit, full batches would always be dropped, so a lagging follower could
+/// not catch up.
 const MIN_APPEND_LIMIT_BYTES: u64 = 2 * MAX_APPEND_BYTES;
 const _: () = assert!(COMMAND as u64 + (64 << 10) <= MIN_APPEND_LIMIT_BYTES);
 
@@ -27,9 +28,9 @@ pub struct NetLimits {
     pub keep_alive: Duration,
     /// How long dialling may take.
     pub dial: Duration,
-    /// How long a handshake, and then the first frame, may take to arrive.
+    /// The timeout for a connection's handshake. The same timeout then applies to its first frame (`Hello`).
     pub hello: Duration,
-    /// The first wait before dialling again; doubled up to `redial_most`.
+    /// The initial delay before reconnecting. It doubles after each failure, up to `redial_most`.
     pub redial_first: Duration,
     /// The longest wait before dialling again.
     pub redial_most: Duration,
@@ -53,15 +54,15 @@ pub struct NetLimits {
     pub calls_pending: usize,
     /// Maximum number of concurrent transfers per peer, direction and [kind](super::TransferSort). Snapshots are limited to one at a time.
     pub transfers: usize,
-    /// Maximum number of handshakes in progress, in all.
+    /// Maximum number of handshakes in progress, across all addresses.
     pub half_open: usize,
     /// Maximum number of handshakes in progress with one address.
     pub half_open_each: usize,
-    /// The maximum rate of connections that are let in, in all.
+    /// The rate limit for inbound connections, across all addresses.
     pub connections: Rate,
-    /// The maximum rate of connections that are let in from one address.
+    /// The rate limit for inbound connections from one IP address.
     pub connections_each: Rate,
-    /// The maximum rate of attempts to join, in all.
+    /// The rate limit for attempts to join the cluster, across all addresses.
     pub joins: Rate,
     /// The maximum rate of attempts to join from one address.
     pub joins_each: Rate,
@@ -123,7 +124,8 @@ impl NetLimits {
         }
     }
 
-    /// Maximum number of concurrent transfers of all kinds, per peer and direction.
+    /// Maximum number of concurrent transfers per peer and direction: `transfers` copies between stores, `transfers` client reads, and one
+    /// snapshot.
     pub(crate) fn max_streams(&self) -> usize {
         self.transfers.saturating_mul(2).saturating_add(1)
     }

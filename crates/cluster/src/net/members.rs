@@ -1,4 +1,5 @@
-//! The members by key, which decide who may connect. Read at every handshake, replaced as a whole when the members change.
+//! The table of members by public key, which determines who may connect. It is read at every handshake, and replaced when the membership
+//! changes.
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
@@ -16,11 +17,11 @@ pub struct MemberAddress {
     pub key: NodeKey,
     /// The member's addresses. The first that answers is used.
     pub addresses: Vec<SocketAddr>,
-    /// The id of the member's log, if known. A node with this key but another log is refused.
+    /// The ID of the member's on-disk Raft log, if known. A node that connects with the member's key but a different log ID is refused.
     pub storage: Option<StorageId>,
 }
 
-/// A member as JSON, in the answer to a node that joins and in a node's own record.
+/// The JSON representation of a `MemberAddress`, used in join responses and in the node's saved metadata.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WrittenMember {
     id: RaftId,

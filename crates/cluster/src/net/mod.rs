@@ -1,11 +1,11 @@
-//! The network between members: the identity of a node, the admission of new ones, and three lanes to each peer.
+//! The network between members: node identity, the join protocol, and three connections (lanes) to each peer.
 //!
 //! Every node dials the connections on which it sends. There are three QUIC connections to each peer, one for each [`Lane`], so that
 //! heartbeats never wait behind entries, nor entries behind objects. On the control and append lanes, one stream lasts as long as the
 //! connection and carries frames, beginning with a hello. On the bulk lane, each transfer has a stream of its own.
 //!
-//! All queues are bounded. A message that does not fit is dropped, counted and reported ([`Inbound::Unreachable`]). Messages that arrive
-//! faster than the node handles them stay with their sender.
+//! All queues are bounded. An outgoing message that does not fit is dropped, counted and reported ([`Inbound::Unreachable`]). If messages
+//! arrive faster than the node handles them, backpressure slows the sender.
 mod accept;
 mod backoff;
 pub mod close;

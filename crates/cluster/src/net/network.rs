@@ -1,4 +1,4 @@
-//! The network's interface for the node: start, send, call, close.
+//! The interface through which a node sends Raft messages, RPCs and transfers to other members.
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -30,13 +30,13 @@ use crate::ids::{NodeKey, RaftId};
 /// The TLS exporter label with which [`Network::exporter_key`] derives its key.
 const MESH_LABEL: &[u8] = b"straightway mesh 1";
 
-/// The timeout for acquiring a transfer permit.
+/// How long an object or snapshot transfer waits for a permit when the limit on concurrent transfers is reached.
 const TRANSFER_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Counters of the network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetStats {
-    /// How often something was refused, by reason.
+    /// The number of refused connections and messages, by reason.
     pub refused: Vec<(Refusal, u64)>,
     /// Framing statistics for Raft messages and RPCs, summed over all peers.
     pub wire: WireSnapshot,
@@ -49,7 +49,8 @@ impl NetStats {
     }
 }
 
-/// The network. Clones share it. It is closed by [`Network::close`], or when the last clone is dropped.
+/// A handle to this node's connections to other members. Clones share the connections, which are closed by [`Network::close`] or when the
+/// last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Network {
     shared: Arc<NetworkState>,
@@ -57,15 +58,16 @@ pub struct Network {
     _open: Arc<Open>,
 }
 
-/// Which append lanes are dialled.
+/// Selects the peers to which this node opens an append lane (the connection that carries Raft log entries).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AppendLanes {
     All,
-    /// Those that [`Network::require_append_lanes`] selects, that get a Raft message, or whose peer dials its side.
+    /// Connect to a peer only on demand: when [`Network::require_append_lanes`] names it, when a Raft message is queued on its append lane,
+    /// or when the peer opens its own append lane to this node.
     Needed,
 }
 
-/// Ends the tasks when the last handle is dropped.
+/// A guard that aborts the network's tasks and closes its connections when the last `Network` handle is dropped.
 #[derive(Debug)]
 struct Open(Arc<NetworkState>);
 
@@ -80,7 +82,7 @@ impl Drop for Open {
 }
 
 impl Network {
-    /// Listens, and begins to connect to the members.
+    /// Binds the QUIC endpoint and starts connecting to `members`. Received Raft messages and connection events are sent to `inbound`.
     ///
     /// # Errors
     /// [`ClusterError::Config`] when the address cannot be used.
@@ -93,7 +95,8 @@ impl Network {
         Self::start_with(config, inbound, handlers, members, AppendLanes::All).await
     }
 
-    /// Like [`Self::start`], with a choice of the append lanes to dial.
+    /// Starts the network like [`Self::start`]. `append_lanes` selects whether the connections for Raft log entries are opened to all peers
+    /// or only on demand.
     pub(crate) async fn start_with(
         config: NetConfig,
         inbound: mpsc::Sender<Inbound>,
@@ -115,13 +118,14 @@ impl Network {
         let network = Self { _open: Arc::new(Open(Arc::clone(&shared))), shared, append_lanes };
         let shared = &network.shared;
         shared.spawn(Arc::clone(shared).deliver_peer_events());
-        // Before connections are accepted, so that no early member is refused as a stranger.
+        // Set the members before accepting connections, so that a member that connects early is not refused as unknown.
         network.set_members(members);
         shared.spawn(accept::accept(Arc::clone(shared)));
         Ok(network)
     }
 
-    /// Sends a Raft message. It is dropped if the queue is full or the peer is away, which is reported as [`Inbound::Unreachable`].
+    /// Queues a Raft message for member `to`. If the queue is full or the peer is disconnected, the message is dropped and
+    /// [`Inbound::Unreachable`] is reported.
     pub fn send_raft(&self, to: RaftId, lane: Lane, message: Message) {
         if let Some(peer) = self.shared.peer(to) {
             self.shared.send(&peer, lane, OutgoingMessage::Raft(Box::new(message)));
@@ -158,7 +162,7 @@ impl Network {
         let mut new = Vec::new();
         {
             let mut peers = shared.peers.write();
-            // Under the same lock as the peers, so that every known key has a peer.
+            // Update the member table while holding the `peers` lock, so that every key in the table has a matching `Peer`.
             shared.members.replace(members);
             let stays = |peer: &Peer| {
                 members.iter().any(|member| member.id == peer.id && member.key == peer.key)
@@ -193,20 +197,20 @@ impl Network {
         }
     }
 
-    /// Keeps the append lanes to these members connected from now on.
+    /// Opens an append lane (the connection that carries Raft log entries) to each of `members`, and keeps it open.
     pub(crate) fn require_append_lanes(&self, members: impl Iterator<Item = RaftId>) {
         for peer in members.filter_map(|id| self.shared.peer(id)) {
             peer.append().require();
         }
     }
 
-    /// Whether the key is a member's.
+    /// Returns whether the public key `key` belongs to a current member.
     pub fn knows(&self, key: &NodeKey) -> bool {
         self.shared.members.contains(*key)
     }
 
-    /// Sets the discovered addresses at which to also try the member with `key`. They can be untrusted, because the TLS handshake verifies
-    /// the key.
+    /// Sets extra addresses, found by discovery, for connecting to the member with the public key `key`. The addresses need not be trusted,
+    /// because the TLS handshake verifies the key.
     pub fn hint(&self, key: &NodeKey, addresses: &[SocketAddr]) {
         let member = self.shared.members.by_key(*key);
         if let Some(peer) = member.and_then(|member| self.shared.peer(member.id)) {
@@ -224,8 +228,8 @@ impl Network {
         NetStats { refused: self.shared.refusals.all(), wire: self.shared.wire.snapshot() }
     }
 
-    /// Returns a secret that only this node and `peer` know, or `None` if they are not connected. It is exported from the TLS session of
-    /// the control connection that the member with the lower ID opened. After a reconnect, the two sides may briefly have different
+    /// Returns a secret that only this node and `peer` know, or `None` if they are not connected. Both sides export it from the same TLS
+    /// session: the control connection opened by the member with the lower ID. After a reconnect, the two sides may briefly have different
     /// secrets.
     pub fn exporter_key(&self, peer: RaftId) -> Option<[u8; 32]> {
         let node = &self.shared.node;
@@ -242,7 +246,8 @@ impl Network {
         *key
     }
 
-    /// Pings or disconnects silent peers. Call it every [`super::silence::CHECK_INTERVAL`].
+    /// Pings or disconnects unresponsive peers. `answers_mesh` returns whether a peer replies directly to UDP heartbeats. Call this every
+    /// [`super::silence::CHECK_INTERVAL`].
     pub(crate) fn check_silence(&self, answers_mesh: impl Fn(RaftId) -> bool) {
         for peer in self.shared.peers.read().values() {
             peer.check_silence(answers_mesh(peer.id));
@@ -266,7 +271,7 @@ impl Network {
         }
         let dialled = dial_with_hello(&self.shared, &known, Lane::Bulk).await;
         let (connection, mut hello) = dialled.map_err(|lost| unreachable(lost.reason))?;
-        // Nothing but the hello is sent on this stream.
+        // Finish the stream, because it carries only the `Hello` frame. Each transfer opens a stream of its own.
         hello.finish().map_err(|error| unreachable(error.to_string()))?;
         known.set_bulk(&connection);
         Ok(connection)
@@ -292,7 +297,7 @@ impl Network {
         permit.map_err(|_| unreachable())
     }
 
-    /// This node.
+    /// Returns this node's identity: its cluster, member ID, log ID and boot counter.
     pub fn node(&self) -> LocalNode {
         self.shared.node
     }
@@ -313,7 +318,7 @@ impl Network {
         for peer in peers.values() {
             peer.close(CloseCode::Stopping);
         }
-        // The reasons are sent first. The rest of the wait is for peers that do not answer.
+        // A timeout is harmless here. The close frames are sent first, and the remaining time is spent waiting for unresponsive peers.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.shared.endpoint.close()).await;
         if let Some(mut tasks) = self.shared.take_tasks() {
             tasks.shutdown().await;

@@ -24,9 +24,9 @@ const MAX_HINTED_ADDRESSES: usize = 8;
 /// The purpose of a transfer. Each kind has a separate concurrency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransferSort {
-    /// An object is copied from store to store, as fast as both allow.
+    /// An object is copied from one member's store to another's, as fast as both stores allow.
     Store,
-    /// An object on its way to a client, which may be slow.
+    /// An object is streamed to a client, so a slow client slows the transfer.
     Read,
     /// A Raft snapshot, which a lagging member needs in order to catch up.
     Snapshot,
@@ -65,7 +65,7 @@ struct Inbound {
 /// Addresses of a peer.
 #[derive(Debug, Default)]
 struct Addresses {
-    /// The addresses from the catalogue.
+    /// The addresses that are registered for the peer in the cluster's member list.
     known: Vec<SocketAddr>,
     /// Unverified addresses from discovery. The most recent hint replaces earlier ones.
     hinted: Vec<SocketAddr>,
@@ -95,7 +95,7 @@ pub(crate) struct Peer {
     pub(crate) served: Arc<Semaphore>,
     /// Calls that wait for the peer's answer.
     pub(crate) calls: Pending,
-    /// The cached result of [`super::Network::exporter_key`]. Cleared by each new connection.
+    /// The cached secret that [`super::Network::exporter_key`] derives from the TLS session with this peer. Cleared by each new connection.
     pub(crate) exported: Mutex<Option<[u8; 32]>>,
     silence: Mutex<SilenceDetector>,
     stop: watch::Sender<bool>,
@@ -192,8 +192,9 @@ impl Peer {
         &self.append
     }
 
-    /// Waits for a reason to dial `lane`. Only the append lane needs one: it is required, or the peer has dialled its side and expects
-    /// a hello and echoes.
+    /// Waits until the outbound connection for `lane` is needed. Returns immediately except for the append lane, which carries Raft log
+    /// entries. That lane is needed once it is marked as required, or once the peer has opened its own append lane and so expects a `Hello`
+    /// and ping replies.
     pub(crate) async fn until_needed(&self, lane: Lane) {
         while lane == Lane::Append && !self.append.is_required() && !self.has_dialled(lane) {
             self.append.wake.notified().await;
@@ -241,7 +242,8 @@ impl Peer {
             }
             let earlier = inbound.connections[lane as usize].replace(connection.clone());
             if let Some(out) = self.out_lane(lane).filter(|_| earlier.is_some()) {
-                // The peer has given up that connection unnoticed, and perhaps the one of the other direction too.
+                // The peer abandoned its earlier connection without this node noticing. The outbound connection may be dead too, so ping
+                // it.
                 out.doubted.notify_one();
             }
             close_superseded(earlier);
@@ -253,10 +255,12 @@ impl Peer {
             self.append.wake.notify_one();
         }
         if restarted {
-            // Dial again, because the old process cannot close its connections. They would last until they time out.
+            // The peer has restarted, so reconnect now. Its old process cannot close this node's outbound connections, which would linger
+            // until they time out.
             self.redial();
         } else if lane == Lane::Control {
-            // The peer is there, so a task that waits before its next dial, or dialled before the peer listened, dials now.
+            // The peer is evidently up, so reconnect now. A sending task may be in backoff, or stuck in an attempt that began before the
+            // peer was listening.
             self.control.redial_if_down();
             self.append.redial_if_down();
         }
@@ -269,7 +273,7 @@ impl Peer {
         let place = &mut inbound.connections[lane as usize];
         if place.as_ref().is_some_and(|held| held.stable_id() == connection.stable_id()) {
             *place = None;
-            // The next connection brings a new hello, because the peer may have restarted with other settings.
+            // Discard the old `Hello`, because the peer may restart with different settings. Its next connection sends a new one.
             inbound.hellos[lane as usize] = None;
         }
     }
@@ -308,7 +312,7 @@ impl Peer {
             Some(SilenceAction::Ping) => self.control.doubted.notify_one(),
             Some(SilenceAction::Disconnect) => {
                 tracing::info!(peer = self.id, "closing the connections of a silent member");
-                // Earlier releases would take a new code for a refusal.
+                // Use `Done` rather than a dedicated close code, because older releases treat an unknown code as a refusal.
                 self.disconnect(
                     CloseCode::Done,
                     "the member closed the connection, because this node did not answer",

@@ -21,11 +21,12 @@ use crate::timer::steady_time;
 /// The reconnect backoff is reset after a connection has lasted this long.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(1);
 
-/// Number of consecutive unanswered connection attempts after which the peer's inbound control connection is closed. While any connection
-/// to a peer exists, the QUIC library keeps using its last address, so it would not find a peer that has restarted elsewhere.
+/// Number of consecutive unanswered connection attempts after which this node closes the peer's inbound control connection. The QUIC
+/// library keeps dialling a peer's last address as long as any connection to that peer exists. Closing the connection lets it find a peer
+/// that has restarted at another address.
 const MAX_UNANSWERED_DIALS: u32 = 3;
 
-/// Why there is no connection.
+/// The reason why an outbound connection ended or could not be opened.
 #[derive(Debug)]
 enum Lost {
     /// An immediate reconnect was requested, because the peer has restarted or changed its addresses.
@@ -80,7 +81,7 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                 let since = Instant::now();
                 out.mark_connected(&connection);
                 *peer.exported.lock() = None;
-                // The peer has just answered, so earlier requests to redial are done.
+                // Discard earlier reconnect requests, because this new connection satisfies them.
                 redial.mark_unchanged();
                 shared.report_connected(&peer, lane);
                 let lost = tokio::select! {
@@ -197,7 +198,8 @@ async fn pump(
                 _ = writer.redial.changed() => return Lost::Restarted,
                 () = wait_until_ping_due(out, limits.keep_alive, goes_first) => {
                     let id = shared.ids.next_id();
-                    // Sent even if an earlier ping is still being timed, because QUIC's acknowledgement is a sign of life.
+                    // Send the ping even if an earlier one is still unanswered, because its QUIC acknowledgement shows that the peer is
+                    // alive.
                     out.try_start_ping(id);
                     if writer.encoder.ping(id).is_ok()
                         && let Err(lost) = writer.write(shared).await
@@ -213,7 +215,7 @@ async fn pump(
         }
         let messages = batch.len();
         if let Err(lost) = writer.send(shared, &mut batch, &mut passing).await {
-            // Some of them may have arrived.
+            // Count all messages of the failed batch as dropped, although some may have reached the peer.
             add(&out.counters.dropped, messages + passing.len());
             return lost;
         }
@@ -221,7 +223,8 @@ async fn pump(
     }
 }
 
-/// Waits until the next keep-alive ping is due, or until the connection is suspected to be dead.
+/// Waits until the next keep-alive ping is due, or until the connection is suspected to be dead. The two sides take turns to ping, and
+/// `goes_first` is true for the member with the lower ID.
 async fn wait_until_ping_due(out: &OutLane, keep_alive: Duration, goes_first: bool) {
     let quiet = next_ping_delay(steady_time(tokio::time::Instant::now()), keep_alive, goes_first);
     let _ = tokio::time::timeout(quiet, out.doubted.notified()).await;
@@ -246,7 +249,7 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// Sends `batch`, normally in one write. A large message takes one write per chunk, and queued messages that may overtake it are sent
-    /// between its chunks.
+    /// between its chunks. `passing` is a scratch buffer for those messages.
     async fn send(
         &mut self,
         shared: &NetworkState,
@@ -267,7 +270,7 @@ impl Writer<'_> {
     }
 
     fn encode(&mut self, item: OutgoingMessage) {
-        // Echoes do not count as messages.
+        // Ping replies (echoes) are left out of the count of sent messages.
         let echo = matches!(item, OutgoingMessage::Echo(_));
         match self.encoder.encode(item) {
             Ok(_) if echo => {}

@@ -1,4 +1,4 @@
-//! The side of the node that joins.
+//! The client side of the join protocol, run by a node that wants to become a member.
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,7 +23,8 @@ use crate::net::ticket::{JoinRole, Ticket};
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a join is retried while members reject connections as overloaded, as happens when many nodes start together.
 const OVERLOADED_TIMEOUT: Duration = Duration::from_mins(1);
-/// The pause between two rounds of requests. It keeps the node within a member's limit for one address ([`NetLimits::joins_each`]).
+/// The delay between two rounds of join attempts. It keeps this node within each member's per-address rate limit
+/// ([`NetLimits::joins_each`]).
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Joins a cluster by asking each member listed in `ticket` until one admits this node. Retries for ten seconds if members are unreachable
@@ -70,9 +71,9 @@ pub async fn join(
     }
 }
 
-/// Why no member of a ticket let this node in.
+/// A failed attempt to join the cluster, and how long to keep retrying.
 struct NotJoined {
-    /// How long the join is worth retrying after this error.
+    /// How long to keep retrying after this error, measured from the first attempt. Zero means that the error is permanent.
     again: Duration,
     error: ClusterError,
 }
@@ -85,7 +86,7 @@ impl From<ClusterError> for NotJoined {
 
 impl From<NotDialled> for NotJoined {
     fn from(NotDialled { silent, busy, reason, .. }: NotDialled) -> Self {
-        // A member that refuses would refuse again; one that is silent may still start.
+        // Retry if the member is overloaded, or is silent and so may still be starting. Any other refusal would only be repeated.
         let again = match (busy, silent) {
             (true, _) => OVERLOADED_TIMEOUT,
             (false, true) => UNAVAILABLE_TIMEOUT,
@@ -96,7 +97,7 @@ impl From<NotDialled> for NotJoined {
 }
 
 /// Sends the join request to each member in `ticket` in turn, until one accepts or permanently rejects it. `last` is the error from the
-/// previous attempt.
+/// previous round, and is returned again if it is more informative than the new errors.
 async fn request_join_from_any(
     endpoint: &Endpoint,
     secret: &SecretKey,
@@ -119,7 +120,8 @@ async fn request_join_from_any(
                     Duration::ZERO
                 };
                 let error = ClusterError::Refused { reason: refusal.to_string() };
-                // Another member may know the ticket already, or reach the leader.
+                // Give up only on a permanent refusal. After `Unknown` or `NotNow`, try the next member, which may know the ticket or be
+                // able to reach the leader.
                 if again.is_zero() && refusal != JoinRefusal::Unknown {
                     return Err(NotJoined { again, error });
                 }
@@ -132,7 +134,7 @@ async fn request_join_from_any(
             },
         };
         again = again.max(not_joined.again);
-        // A member's reason is more useful than the silence of another one.
+        // Prefer to report an explicit refusal, because it tells the user more than a timeout or a connection error.
         let says = |error: &ClusterError| matches!(error, ClusterError::Refused { .. });
         if says(&not_joined.error) || !says(&last) {
             last = not_joined.error;

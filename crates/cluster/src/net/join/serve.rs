@@ -1,4 +1,4 @@
-//! The side of the member that admits a node.
+//! The server side of the join protocol, run by the member that admits a new node.
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::net::refusals::Refusal;
 use crate::net::state::NetworkState;
 use crate::net::ticket::{JoinRole, TicketId};
 
-/// Serves a node that wants to join.
+/// Reads one join request from `connection` and answers it. `shaking` counts against the limit on concurrent handshakes, and is released
+/// once the request has arrived.
 pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     connection: Connection,
@@ -42,7 +43,8 @@ pub(crate) async fn serve(
             return close(CloseCode::TooSlow);
         }
     };
-    // Agreement takes time, so the place among half-open connections is released. `gate.rs` limits how often an address may ask.
+    // Release the handshake permit now, because committing the join through Raft can be slow. The rate limiter in `gate.rs` still bounds
+    // the attempts per address.
     drop(shaking);
     let answer = match tokio::time::timeout(
         JOIN_COMMIT_TIMEOUT,
@@ -63,7 +65,7 @@ pub(crate) async fn serve(
     let send_answer = async {
         wire::send_reply(&mut send, id, &answer).await?;
         send.finish().map_err(|error| invalid(&error))?;
-        // Wait until the joiner closes the connection. Closing it here could overtake the answer.
+        // Wait for the joining node to close the connection. If this side closed it first, the response could be lost.
         connection.closed().await;
         Ok::<_, ClusterError>(())
     };
@@ -99,7 +101,7 @@ async fn handle_request(
     let service = &shared.handlers.join;
     let grant = service.ticket(ticket).await?;
     let expected = proof(connection, &grant.verifier, ticket, role, key);
-    // Compared in constant time, by the type's own comparison.
+    // The proofs are compared as `blake3::Hash` values, whose equality check runs in constant time.
     let (Some(expected), Some(shown)) = (expected, shown) else {
         return Err(JoinRefusal::BadProof);
     };

@@ -55,8 +55,8 @@ pub(super) enum JoinReply {
     Refused(JoinRefusal),
 }
 
-/// Computes the MAC by which a joining node proves that it holds the ticket. The MAC is bound to this TLS session, so it cannot be
-/// replayed.
+/// Computes the MAC by which a joining node proves that it holds the ticket. `verifier` is the MAC key, derived from the ticket's secret.
+/// The MAC is bound to this TLS session, so it cannot be replayed.
 pub(super) fn proof(
     connection: &Connection,
     verifier: &[u8; 32],
@@ -74,7 +74,7 @@ pub(super) fn invalid(reason: &dyn fmt::Display) -> ClusterError {
     ClusterError::Invalid { what: "a request to join, or its answer", reason: reason.to_string() }
 }
 
-/// Sends a request with an id that the answer must repeat.
+/// Sends the join request `asked`. The response must carry the same request `id`.
 pub(super) async fn send_request(
     stream: &mut SendStream,
     id: RequestId,
@@ -114,7 +114,7 @@ async fn write(
     write_message_zero_copy(stream, &message).await.map_err(|error| invalid(&error))
 }
 
-/// Receives the joiner's request and its id.
+/// Receives a join request and its request ID. `step` is the timeout for each read from the stream.
 pub(super) async fn receive_request(
     stream: &mut RecvStream,
     step: Duration,
@@ -128,7 +128,8 @@ pub(super) async fn receive_request(
     Ok((id, from_json(&request.payload)?))
 }
 
-/// Waits for the response to the join request with the given ID. The wait can last until the cluster has committed the join.
+/// Waits for the response to the join request `id`. `step` is the timeout for each read from the stream. The response may take an extra
+/// `JOIN_COMMIT_TIMEOUT` to start, because the cluster must commit the join first.
 pub(super) async fn receive_reply(
     stream: &mut RecvStream,
     id: RequestId,
@@ -147,7 +148,8 @@ pub(super) async fn receive_reply(
     }
 }
 
-/// Reads the single message on a stream. `idle` is the timeout for the message to start, and `step` the timeout for each later step.
+/// Reads a stream's only message, which must be of type `kind`, and returns its request ID and payload. `idle` is the timeout for the
+/// message to start, and `step` is the timeout for each read after that.
 async fn read(
     stream: &mut RecvStream,
     kind: MessageType,
