@@ -202,7 +202,8 @@ impl FileLayout {
             (self.checkpoint[0], dump),
             (self.checkpoint[1], dump),
             (self.data_offset, self.capacity()),
-            (self.size, 0),
+            // The file may end inside a block, because `block_size` can be smaller than `BLOCK`.
+            (self.size / BLOCK * BLOCK, 0),
         ];
         let ordered = areas.windows(2).all(|pair| {
             pair[0].0.checked_add(pair[0].1).is_some_and(|end| end <= pair[1].0)
@@ -348,5 +349,14 @@ mod tests {
                 other => panic!("{size} {block_size} {average}: {other:?}"),
             }
         }
+    }
+
+    #[test]
+    fn a_file_of_small_blocks_may_end_at_any_of_them() {
+        let layout = FileLayout::plan((64 << 20) + 512, 512, None).expect("plans");
+        assert!(layout.is_valid());
+        assert!(layout.grown_to((96 << 20) + 512).expect("grows").is_valid());
+        let size = layout.data_offset + layout.capacity() - 512;
+        assert!(!FileLayout { size, ..layout }.is_valid());
     }
 }
