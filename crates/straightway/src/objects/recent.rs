@@ -15,7 +15,8 @@ use tokio::time::timeout;
 /// Minimum time for which a written key is remembered, to detect two writes within one `Last-Modified` second. It includes a margin,
 /// because the object gets its timestamp some time after the check.
 const WINDOW: Duration = Duration::from_secs(3);
-/// Maximum number of keys remembered per [`WINDOW`]. Once it is reached, every key is assumed to have been stored recently.
+/// Maximum number of keys remembered per [`WINDOW`]. Once it is reached, every key is assumed to have been stored recently, until
+/// the next window ends.
 const MAX_KEYS: usize = 100_000;
 /// Number of striped locks that serialize writes to the same key. Large enough that few keys share a lock.
 const LOCK_SHARDS: usize = 4096;
@@ -92,7 +93,9 @@ impl Recent {
         if self.current.len() >= MAX_KEYS {
             return true;
         }
-        !self.current.insert(key) || self.previous.contains(&key)
+        // A full window may have left this key out.
+        let is_previous_full = self.previous.len() >= MAX_KEYS;
+        !self.current.insert(key) || is_previous_full || self.previous.contains(&key)
     }
 }
 
@@ -126,5 +129,16 @@ mod tests {
         assert!(!recent.check_and_insert(2, at(5999)));
         assert!(!recent.check_and_insert(1, at(60_000)));
         assert!(recent.check_and_insert(1, at(60_001)));
+    }
+
+    #[test]
+    fn a_key_that_a_full_window_left_out_is_recent_in_the_next() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut recent = Recent::new(start);
+        recent.current.extend((10_u64..).take(MAX_KEYS));
+        assert!(recent.check_and_insert(1, at(2999)));
+        assert!(recent.check_and_insert(1, at(3000)));
+        assert!(!recent.check_and_insert(2, at(6000)));
     }
 }
