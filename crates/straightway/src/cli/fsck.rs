@@ -7,7 +7,7 @@ use straightway_cache::FsckReport;
 
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::output::{TransferBar, print_json, print_line};
+use super::output::{TransferBar, escape_controls, print_json, print_line};
 use crate::client::Progress;
 use crate::config::units::human_bytes;
 
@@ -48,7 +48,7 @@ impl FsckArgs {
             print_line(&format!("metadata: {what}"))?;
         }
         for damage in &report.damaged {
-            let key = damage.key.as_deref().unwrap_or("(key unreadable)");
+            let key = escape_controls(damage.key.as_deref().unwrap_or("(key unreadable)"));
             print_line(&format!("object {key} at byte {}: {}", damage.offset, damage.what))?;
         }
         if quiet {

@@ -207,16 +207,35 @@ fn fsck_finds_damage_and_reports_it_by_its_exit_code() {
     let clean = fsck();
     assert!(clean.status.success(), "{}", text(&clean));
     assert_eq!((&json(&clean)["objects"], &json(&clean)["clean"]), (&2.into(), &true.into()));
-    let mut bytes = std::fs::read(dir.path().join("cli.cache")).expect("read");
-    let needle = &body_of("b", 1, 300_000)[..64];
-    let at =
-        bytes.windows(64).position(|window| window == needle).expect("the body is in the file");
-    bytes[at + 10] ^= 1;
-    std::fs::write(dir.path().join("cli.cache"), bytes).expect("written");
+    damage_body(&dir.path().join("cli.cache"), &body_of("b", 1, 300_000));
     let damaged = fsck();
     assert_eq!(damaged.status.code(), Some(1));
     assert_eq!(json(&damaged)["damaged"][0]["key"], "b");
     assert_eq!(json(&damaged)["objects"], 1);
+}
+
+#[test]
+fn fsck_escapes_the_key_of_a_damaged_object() {
+    let setup = Setup::new();
+    let body = body_of("a", 1, 300_000);
+    std::fs::write(setup.dir.path().join("body.bin"), &body).expect("written");
+    assert!(setup.run(&["put", "body.bin", "a\u{202e}b"]).status.success());
+    let Setup { dir, node } = setup;
+    let nowhere = node.data;
+    node.kill();
+    damage_body(&dir.path().join("cli.cache"), &body);
+    let report = text(&run(dir.path(), nowhere, nowhere, &["fsck", "cli.cache"]));
+    assert!(report.contains(r"object a\u{202e}b at byte"), "{report}");
+}
+
+/// Flips a bit of `body` in the file `cache`.
+fn damage_body(cache: &Path, body: &[u8]) {
+    let mut bytes = std::fs::read(cache).expect("read");
+    let needle = &body[..64];
+    let at =
+        bytes.windows(64).position(|window| window == needle).expect("the body is in the file");
+    bytes[at + 10] ^= 1;
+    std::fs::write(cache, bytes).expect("written");
 }
 
 /// A request up to its body, or to where the connection ends.
