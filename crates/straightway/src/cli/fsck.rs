@@ -7,7 +7,7 @@ use straightway_cache::FsckReport;
 
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::output::{TransferBar, escape_controls, print_json, print_line};
+use super::output::{TransferBar, escape_controls, print_error, print_json, print_line};
 use crate::client::Progress;
 use crate::config::units::human_bytes;
 
@@ -22,19 +22,22 @@ pub(super) struct FsckArgs {
 impl FsckArgs {
     pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
         // A disk that cannot be read must not keep the others from being checked.
-        let outcomes: Vec<_> = self.files.iter().map(|file| Self::check(file, global)).collect();
-        let (damaged, unread): (Vec<_>, Vec<_>) = outcomes
-            .into_iter()
-            .filter_map(Result::err)
-            .partition(|failure| matches!(failure, Failure::Printed));
-        unread.into_iter().chain(damaged).next().map_or(Ok(()), Err)
+        let mut outcome = Ok(());
+        for file in &self.files {
+            let checked = Self::check(file, global);
+            outcome = outcome.and(checked);
+        }
+        outcome
     }
 
     fn check(file: &Path, global: &GlobalOptions) -> Result<(), Failure> {
         let bar = TransferBar::new("checking", global.quiet);
         let report = straightway_cache::fsck(file, |progress| bar.done(progress.bytes));
         bar.finish();
-        let report = report?;
+        let report = report.map_err(|error| {
+            print_error(&error, global.json);
+            Failure::Printed
+        })?;
         if global.json {
             print_json(&as_json(file, &report))?;
         } else {

@@ -228,6 +228,16 @@ fn fsck_escapes_the_key_of_a_damaged_object() {
     assert!(report.contains(r"object a\u{202e}b at byte"), "{report}");
 }
 
+#[test]
+fn fsck_names_each_file_that_it_cannot_read() {
+    let dir = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a scratch folder");
+    let unused = SocketAddr::from(([127, 0, 0, 1], 1));
+    let checked = run(dir.path(), unused, unused, &["fsck", "first.cache", "second.cache"]);
+    let report = text(&checked);
+    assert_eq!(checked.status.code(), Some(1), "{report}");
+    assert!(report.contains("first.cache") && report.contains("second.cache"), "{report}");
+}
+
 /// Flips a bit of `body` in the file `cache`.
 fn damage_body(cache: &Path, body: &[u8]) {
     let mut bytes = std::fs::read(cache).expect("read");
