@@ -11,11 +11,13 @@ use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
 use crate::extent::content_range_of;
+use crate::mirror::fields::is_outage;
 use crate::mirror::keys::select_headers;
 use crate::mirror::lists::read_to_vec;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::ranges::range_field;
+use crate::reason::Reason;
 use crate::request::mirrored::COMPARED_HEADER;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::upstream::{OriginError, advisory_headers};
@@ -30,8 +32,8 @@ const FORWARDED_ERROR_HEADERS: [&str; 3] = ["www-authenticate", "x-error-code", 
 pub(super) enum XetRefusal {
     /// The node refuses the request, with this status and reason.
     Own(StatusCode, &'static str),
-    /// The hub refused the request. Holds its status and the headers to pass to the client.
-    OfHub(StatusCode, HeaderMap),
+    /// The mirror answered with an error. Holds its status, the headers to pass to the client, and the reason.
+    OfMirror(StatusCode, HeaderMap, &'static str),
     Failed(ProxyError),
 }
 
@@ -170,7 +172,14 @@ impl TicketHolder<'_> {
             status => {
                 let mut fields = select_headers(response.head.headers(), &FORWARDED_ERROR_HEADERS);
                 fields.extend(advisory_headers(response.head.headers()));
-                Err(XetRefusal::OfHub(status, fields))
+                let why = if response.result.reason == Some(Reason::Denied) {
+                    "the node's allow or deny rules refuse the file"
+                } else if is_outage(status) {
+                    "the file cannot be fetched from the hub now"
+                } else {
+                    "the hub refuses the file"
+                };
+                Err(XetRefusal::OfMirror(status, fields, why))
             }
         }
     }

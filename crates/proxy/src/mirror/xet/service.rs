@@ -134,9 +134,7 @@ impl XetService {
                 Ok(response) => return Ok(response),
                 Err(XetRefusal::Failed(error)) => return Err(error),
                 Err(XetRefusal::Own(status, why)) => (status, HeaderMap::new(), why),
-                Err(XetRefusal::OfHub(status, fields)) => {
-                    (status, fields, "the hub refuses the file")
-                }
+                Err(XetRefusal::OfMirror(status, fields, why)) => (status, fields, why),
             };
             let body = Delivery::from_bytes(json!({ "error": why }).to_string().into());
             let mut response = json_response(request, body);
@@ -158,8 +156,10 @@ impl XetService {
         let holder = self.holder(request, login_of(request));
         // Check access with an actual file, because a gated repository shows its file list to all clients.
         match holder.find(revision, None).await {
-            Err(XetRefusal::OfHub(status, fields)) if matches!(status.as_u16(), 401..=404) => {
-                Err(XetRefusal::OfHub(status, fields))
+            Err(XetRefusal::OfMirror(status, fields, why))
+                if matches!(status.as_u16(), 401..=404) =>
+            {
+                Err(XetRefusal::OfMirror(status, fields, why))
             }
             _ => {
                 let path = request.uri.path().strip_prefix(&request.route.settings.path);

@@ -247,3 +247,17 @@ fn a_download_by_xet_is_a_pull() {
     check(&mirror, &terms(&mirror, READER));
     mirror.wait_for_pull("huggingface:org/m");
 }
+
+#[test]
+fn an_error_tells_the_hubs_refusal_from_an_outage_and_a_deny_rule() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    let path = token_path(&mirror, READER);
+    let error = |mirror: &Mirror, login: &str| mirror.get(&path, &[login]).json()["error"].clone();
+    assert_eq!(error(&mirror, STRANGER), "the hub refuses the file");
+    let denying = Mirror::start(&(hub.route() + "deny = '*'"), &SIZE);
+    assert_eq!(error(&denying, READER), "the node's allow or deny rules refuse the file");
+    hub.origin.otherwise(|_| Reply::status(503));
+    let newcomer = "authorization: Bearer hf_newcomer";
+    assert_eq!(error(&mirror, newcomer), "the file cannot be fetched from the hub now");
+}
