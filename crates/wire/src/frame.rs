@@ -123,9 +123,8 @@ pub(crate) fn check_len(header: &MessageHeader, limits: &Limits) -> Result<(), W
     let (what, limit) = match header.stream.map(|part| part.role) {
         None => ("a message", limits.max_message as usize),
         Some(StreamRole::Chunk) => ("a chunk", CHUNK_BYTES),
-        Some(StreamRole::Begin { .. } | StreamRole::End { .. }) => {
-            ("the end of a chunked message", 0)
-        }
+        Some(StreamRole::Begin { .. }) => ("the start of a chunked message", 0),
+        Some(StreamRole::End { .. }) => ("the end of a chunked message", 0),
     };
     let len = u64::from(header.payload_len);
     let limit = limit as u64;
@@ -135,6 +134,7 @@ pub(crate) fn check_len(header: &MessageHeader, limits: &Limits) -> Result<(), W
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::header::StreamPart;
 
     #[test]
     fn a_frame_whose_list_was_emptied_meanwhile_harms_no_other() {
@@ -152,5 +152,18 @@ mod tests {
             assert!(matches!(end_frame(&mut out, lost), Err(WireError::Invalid { .. })));
             assert_eq!(out.finish().concat(), before);
         }
+    }
+
+    #[test]
+    fn a_first_frame_with_a_payload_is_refused_by_its_name() {
+        let role = StreamRole::Begin { msg_type: MessageType::RaftMessage, total: 1 };
+        let mut header = MessageHeader::new(MessageType::StreamBegin);
+        header.stream = Some(StreamPart { id: 1, seq: 0, role });
+        header.payload_len = 1;
+        let error = check_len(&header, &Limits::default()).expect_err("too large");
+        assert!(matches!(
+            error,
+            WireError::TooLarge { what: "the start of a chunked message", .. }
+        ));
     }
 }
