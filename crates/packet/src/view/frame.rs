@@ -135,13 +135,20 @@ impl<'a> Frame<'a> {
 
     /// Verifies all checksums, except the transport checksum of an IP fragment, which covers the whole packet.
     ///
+    /// The transport checksum covers the final destination, which is read from IPv6 routing headers of the types 0, 2 and 4. Other
+    /// types and IPv4 source routes are ignored, so such packets verify only on their last hop.
+    ///
     /// # Errors
     /// [`PacketError::Checksum`].
     pub fn verify_checksums(&self) -> Result<(), PacketError> {
-        if let Network::Ipv4(ip) = self.network {
-            ip.verify_checksum()?;
-        }
-        let Some(addresses) = self.addresses() else { return Ok(()) };
+        let addresses = match self.network {
+            Network::Ipv4(ip) => {
+                ip.verify_checksum()?;
+                ip.addresses()
+            }
+            Network::Ipv6(ip) => Addresses::V6 { from: ip.source(), to: ip.final_destination() },
+            Network::Arp(_) | Network::Other(_) => return Ok(()),
+        };
         match self.transport {
             Transport::Tcp(tcp) => tcp.verify_checksum(&addresses),
             Transport::Udp(udp) => udp.verify_checksum(&addresses),

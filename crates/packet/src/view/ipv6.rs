@@ -17,6 +17,10 @@ const HOP_BY_HOP: u8 = 0;
 const ROUTING: u8 = 43;
 const FRAGMENT: u8 = 44;
 const DESTINATION_OPTIONS: u8 = 60;
+// The types of routing headers that list whole addresses.
+const SOURCE_ROUTE: u8 = 0;
+const HOME_ADDRESS_ROUTE: u8 = 2;
+const SEGMENT_ROUTE: u8 = 4;
 /// Maximum number of extension headers to parse. No legitimate packet has more.
 const MAX_EXTENSIONS: usize = 8;
 
@@ -85,9 +89,24 @@ impl<'a> Ipv6<'a> {
         Ipv6Addr::from(field::<16>(self.fixed, 24))
     }
 
-    /// The source and destination addresses, which the transport checksum covers.
+    /// The source and destination addresses. The transport checksum covers them, unless a routing header has segments left.
     pub fn addresses(&self) -> Addresses {
         Addresses::V6 { from: self.source(), to: self.destination() }
+    }
+
+    /// The destination that the transport checksum covers (RFC 8200 §8.1). Routing headers of unknown types are ignored.
+    pub(super) fn final_destination(&self) -> Ipv6Addr {
+        let routed = self.extensions().find_map(|header| {
+            let Ok(ExtensionHeader::Routing(kind, 1.., data)) = header else { return None };
+            let addresses = data.get(4..)?;
+            match kind {
+                SOURCE_ROUTE | HOME_ADDRESS_ROUTE => addresses.last_chunk::<16>(),
+                // The segments are listed in reverse order.
+                SEGMENT_ROUTE => addresses.first_chunk::<16>(),
+                _ => None,
+            }
+        });
+        routed.map_or_else(|| self.destination(), |octets| Ipv6Addr::from(*octets))
     }
 
     /// Everything after the header, extension headers included.

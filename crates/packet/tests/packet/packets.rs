@@ -403,3 +403,28 @@ fn link_addresses_are_read_as_they_are_written() {
     }
     assert!(MacAddr::BROADCAST.is_multicast() && !A.is_multicast());
 }
+
+#[test]
+fn the_checksum_of_a_routed_packet_covers_its_final_destination() {
+    let (from, to) = sockets(true, 1, 2);
+    let direct = UdpPacketBuilder::new(from, to).unwrap().ethernet(A, B).build(b"x").unwrap();
+    let target = &direct[38..54];
+    let router = &[0xfd_u8; 16][..];
+    for (kind, segments_left, next_hop, listed, is_right) in [
+        (0, 2, router, [router, target].concat(), true),
+        (2, 1, router, target.to_vec(), true),
+        (4, 1, router, [target, router].concat(), true),
+        (0, 0, target, router.to_vec(), true),
+        (0, 1, target, router.to_vec(), false),
+    ] {
+        let listed_len = u8::try_from(listed.len()).unwrap();
+        let routing = [17, listed_len / 8, kind, segments_left, 0, 0, 0, 0];
+        let mut bytes =
+            [&direct[..38], next_hop, &routing[..], &listed[..], &direct[54..]].concat();
+        // The payload length and the next header.
+        bytes[19] += 8 + listed_len;
+        bytes[20] = 43;
+        let verified = Frame::parse(&bytes).unwrap().verify_checksums();
+        assert_eq!(verified.is_ok(), is_right, "type {kind}, {segments_left} left");
+    }
+}
