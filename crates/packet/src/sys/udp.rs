@@ -36,13 +36,13 @@ pub(crate) fn never_fragment(socket: &UdpSocket) -> Result<(), PacketError> {
         operation: "setting up a socket to probe failed".to_owned(),
         source,
     };
-    let v6 = socket.local_addr().map_err(failed)?.is_ipv6();
-    let (level, name, value) = if v6 {
-        (libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_PROBE)
-    } else {
-        (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE)
-    };
-    set_int(socket.as_fd(), level, name, value).map_err(failed)
+    let fd = socket.as_fd();
+    if socket.local_addr().map_err(failed)?.is_ipv6() {
+        set_int(fd, libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_PROBE)
+            .map_err(failed)?;
+    }
+    // An IPv6 socket needs this option too, for its datagrams to IPv4-mapped addresses.
+    set_int(fd, libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE).map_err(failed)
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -51,4 +51,26 @@ pub(crate) fn never_fragment(_socket: &UdpSocket) -> Result<(), PacketError> {
         what: "probing for the path MTU",
         instead: "take the interface's MTU",
     })
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+    use crate::sys::sockopt::get;
+
+    #[test]
+    fn a_dual_stack_socket_fragments_in_neither_family() {
+        // Some machines have no IPv6.
+        let Ok(socket) = UdpSocket::bind("[::ffff:127.0.0.1]:0") else { return };
+        never_fragment(&socket).expect("set");
+        for (level, name, expected) in [
+            (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE),
+            (libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_PROBE),
+        ] {
+            let mut mode: libc::c_int = 0;
+            get(socket.as_fd(), level, name, &mut mode).expect("read");
+            assert_eq!(mode, expected, "level {level}");
+        }
+    }
 }
