@@ -127,9 +127,9 @@ impl Storage {
         let builders = files.disks.iter().map(|disk| opener.builder(disk, files)).collect();
         let mut policy = DiskPolicy::default();
         policy.is_stopgap = ResponseStore::is_withdrawal;
+        policy.spared = spared;
         // `has_other_record` lets a single-disk member start without its records of kept files. That is safe because the cluster also
         // stores them, and the member detects a replaced disk.
-        policy.spared = spared;
         policy.has_other_record = is_member && files.disks.len() == 1;
         let (disks, is_same_first) =
             Disks::open_with(builders, files.data_dir.join(DISKS_FILE), weighted_rank, policy)
