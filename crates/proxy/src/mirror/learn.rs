@@ -20,6 +20,7 @@ use super::lists::MissingPages;
 use super::reader::{NodePath, OwnReader, ReadFailure, read_body};
 use super::service::MirrorService;
 use super::steps::StepSource;
+use crate::logged::LoggedResult as _;
 use crate::origin::verdict::is_withdrawal;
 use crate::records::Revocation;
 use crate::request::mirrored::{
@@ -178,7 +179,10 @@ impl Lesson {
         let step = (mirrored, Arc::new(SameName(fields)) as _);
         let target = plain.target.clone();
         let fields = plain.headers.clone();
-        reader.send(plain.for_mirror(path.at, target, step, Method::GET, fields)).await;
+        reader
+            .send(plain.for_mirror(path.at, target, step, Method::GET, fields))
+            .await
+            .ok_or_log("a manifest cannot be stored under its digest");
     }
 
     /// Prefetches the file list and the branch information for the requested file's commit. Returns whether the file list is now stored.

@@ -8,6 +8,7 @@ use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, ListError, Lis
 use super::reader::{OwnReader, ReadFailure, read_body};
 use super::recorded::RecordReader;
 use crate::cache::response::ProxyResponse;
+use crate::logged::LoggedResult as _;
 use crate::records::Revocation;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
@@ -185,10 +186,10 @@ impl OwnReader<'_> {
     async fn page(self, path: &str, missing: MissingPages) -> Option<ProxyResponse> {
         let path = self.locate(path)?;
         match self.get_stored_or_public(&path, MirrorStep::Whole).await {
-            None if missing == MissingPages::Fetch => {
-                self.send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
-                    .await
-            }
+            None if missing == MissingPages::Fetch => self
+                .send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
+                .await
+                .ok_or_log("a page of a list cannot be fetched"),
             known => known,
         }
     }

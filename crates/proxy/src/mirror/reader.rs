@@ -13,6 +13,7 @@ use super::service::MirrorService;
 use super::steps::StepSource;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header};
 use crate::route::{LocatedResource, MirrorRouting};
@@ -113,16 +114,20 @@ impl OwnReader<'_> {
         request
     }
 
-    /// Sends a request through the cache. `None` if it fails or the service is down.
-    pub(super) async fn send(self, request: ProxyRequest) -> Option<ProxyResponse> {
+    /// Sends a request through the cache. A status that signals an outage is an error too.
+    pub(super) async fn send(self, request: ProxyRequest) -> Result<ProxyResponse, ReadFailure> {
         let getting = self.source.clone().get(self.mirrors.cache.clone(), Arc::new(request));
-        Box::pin(getting).await.ok().filter(|response| !is_outage(response.head.status()))
+        let response = Box::pin(getting).await?;
+        let status = response.head.status();
+        if is_outage(status) { Err(ReadFailure::Status(status)) } else { Ok(response) }
     }
 
     /// Requests `path` with `no-cache`, so that the service is contacted even if a fresh response is cached.
     pub(super) async fn fetch(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
         let fields = [(CACHE_CONTROL, HeaderValue::from_static("no-cache"))].into_iter().collect();
-        self.send(self.request(path, step, Method::GET, fields)).await
+        self.send(self.request(path, step, Method::GET, fields))
+            .await
+            .ok_or_log("a path of a mirror cannot be fetched")
     }
 
     /// Returns the cached response if it is fresh or within its `stale-if-error` period. Never contacts the origin.
@@ -138,7 +143,11 @@ impl OwnReader<'_> {
     pub(super) async fn get_stored_for(self, mut request: ProxyRequest) -> Option<ProxyResponse> {
         let directives = format!("only-if-cached, max-stale={}", stale_seconds(request.policy()));
         request.headers.insert(CACHE_CONTROL, directives.try_into().ok()?);
-        self.send(request).await
+        match self.send(request).await {
+            // This is how `only-if-cached` reports an ordinary miss.
+            Err(ReadFailure::Proxy(ProxyError::NotStored)) => None,
+            sent => sent.ok_or_log("a stored response cannot be read"),
+        }
     }
 
     /// Returns a cached 2xx response for this reader's credentials, or else a public one.

@@ -85,7 +85,7 @@ impl MirrorVisit<'_> {
             if tag.is_some() { self.mirrors.reuse_policy(true) } else { ReusePolicy::default() };
         // Read the page separately, because the response for the client may be a 304 or have no body.
         let sent = match reader.get_stored(&path, MirrorStep::Whole).await {
-            None => reader.send(request).await?,
+            None => reader.send(request).await.ok_or_log("a page cannot be fetched")?,
             Some(stored) => stored,
         };
         let making = Box::pin(async {
