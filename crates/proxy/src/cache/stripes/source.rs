@@ -12,6 +12,8 @@ use crate::body::delivery::stream::Delivery;
 use crate::body::fallback::OriginFallback;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::ranges::range_field;
 use crate::reason::Reason;
@@ -123,7 +125,11 @@ impl StripeSource {
         let mut request = Arc::into_inner(self.request(bytes, true, ONLY_IF_CACHED_ANY_AGE))?;
         request.client.takes_mapped = self.fallback.request.client.takes_mapped;
         request.needs_verified = true;
-        let response = self.cache.get(&Arc::new(request), Extensions::new).await.ok();
+        let response = self
+            .cache
+            .get(&Arc::new(request), Extensions::new)
+            .await
+            .ok_or_log("a verified slice cannot be read");
         self.extract_matching_body(
             response.filter(|response| response.result.served == Served::Hit),
             bytes,
@@ -172,7 +178,7 @@ impl StripeSource {
         request: Arc<ProxyRequest>,
         is_hot: bool,
     ) -> Option<ProxyResponse> {
-        let response = self.send(request, is_hot).await?;
+        let response = self.send(request, is_hot).await.ok_or_log("a slice cannot be fetched")?;
         if response.head.status().is_success() && !response.result.served.is_from_cache() {
             (if is_hot { &self.has_copied } else { &self.has_fetched })
                 .store(true, Ordering::Relaxed);
@@ -180,27 +186,31 @@ impl StripeSource {
         Some(response)
     }
 
-    async fn send(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {
+    async fn send(
+        &self,
+        request: Arc<ProxyRequest>,
+        is_hot: bool,
+    ) -> Result<ProxyResponse, ProxyError> {
         let origins = &self.cache.origins;
-        let get_here = async || self.cache.get(&request, Extensions::new).await.ok();
+        let get_here = async || self.cache.get(&request, Extensions::new).await;
         if self.cache.bodies.may_ask_holders(&request) && !is_hot && !request.directives().no_cache
         {
             // A replica may move to another member after it was looked for.
             if self.should_read_locally(&request, false).await
-                && let Some(replica) = get_here().await
+                && let Some(replica) = get_here().await.ok_or_log("a replica cannot be read")
                 && replica.head.status().is_success()
             {
-                return Some(replica);
+                return Ok(replica);
             }
             let asked = origins.ask_holders(&request, Method::GET, request.forwarded_headers());
             if let Some(held) = asked.await {
-                return Some(self.relayed_response(&request, held));
+                return Ok(self.relayed_response(&request, held));
             }
         }
         if origins.has_other_owner(&request) && !self.should_read_locally(&request, is_hot).await {
             let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
             if let Some(response) = asked.await {
-                return Some(self.relayed_response(&request, response));
+                return Ok(self.relayed_response(&request, response));
             }
         }
         // This member also stands in for an owner that has failed.
