@@ -68,7 +68,9 @@ impl Keeps {
                 let report = self.replicator()?.poll_pass(number, names, leaving).await;
                 MemberAnswer::Pass(report.map_err(failed)?)
             }
-            MemberCall::Flush => MemberAnswer::Flush(self.storage().responses.flush().await),
+            MemberCall::Flush => {
+                MemberAnswer::Flush(self.storage().responses.flush().await.is_ok())
+            }
             MemberCall::Shortages => {
                 MemberAnswer::Shortages(Arc::unwrap_or_clone(self.replicator()?.shortages()))
             }

@@ -107,7 +107,7 @@ pub(crate) async fn check(
             }
             None => visit.find(request).await?,
         };
-        bodies.store.flush().await.then_some(found)
+        bodies.store.flush().await.is_ok().then_some(found)
     };
     let stored = timeout_at(began + CHECK_TIMEOUT, checking).await.ok().flatten();
     let mut caches = std::mem::take(&mut *visit.others.lock());

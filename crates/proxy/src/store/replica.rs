@@ -177,7 +177,7 @@ impl ResponseStore {
             Some(body) => store.discard_slices(&body, parts).await,
             None => drop(store.remove(&replica.key).await),
         }
-        store.flush().await;
+        drop(store.flush().await);
     }
 
     /// Opens a replica's response. `None` if it is gone or was replaced.

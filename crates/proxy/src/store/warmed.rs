@@ -2,6 +2,7 @@
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use straightway_cache::CacheError;
 
 use super::held::HeldSlices;
 use super::inspect::MAX_SLICES;
@@ -43,8 +44,11 @@ impl ResponseStore {
         }
     }
 
-    /// Flushes the stored responses to the disk. Returns `false` if that fails.
-    pub fn flush(&self) -> BoxFuture<'_, bool> {
+    /// Flushes the stored responses to the disk.
+    ///
+    /// # Errors
+    /// The error of the disk, which is also logged as a warning.
+    pub fn flush(&self) -> BoxFuture<'_, Result<(), CacheError>> {
         Box::pin(async move {
             let asked = Instant::now();
             let mut last = self.last_flush.lock().await;
@@ -52,11 +56,11 @@ impl ResponseStore {
                 let began = Instant::now();
                 if let Err(error) = self.cache.flush().await {
                     tracing::warn!(%error, "warmed files may not survive a power failure; check the disk");
-                    return false;
+                    return Err(error);
                 }
                 *last = Some(began);
             }
-            true
+            Ok(())
         })
     }
 }

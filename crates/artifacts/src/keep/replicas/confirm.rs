@@ -82,7 +82,7 @@ impl Replicator {
     ) -> Result<StemShortages, KeepError> {
         let placement = self.placement();
         let durable = self.flush(&self.other_members()).await;
-        let is_flushed_here = self.store().flush().await;
+        let is_flushed_here = self.store().flush().await.is_ok();
         let is_durable =
             |member| durable.contains(&member) || member == self.cluster.id() && is_flushed_here;
         let stems: Vec<_> = needed.keys().map(ToString::to_string).collect();

@@ -94,7 +94,11 @@ impl Replicator {
             self.apply_claims().await;
         }
         if report.has_changed || names.is_some() && !stems.is_empty() {
-            report.add(if self.store().flush().await { PassReport::default() } else { unsettled });
+            report.add(if self.store().flush().await.is_ok() {
+                PassReport::default()
+            } else {
+                unsettled
+            });
         }
         self.update_shortages().await;
         report

@@ -415,7 +415,7 @@ mod tests {
                 .expect("room");
         }
         let responses = ResponseStore::new(disks.clone());
-        assert!(responses.flush().await);
+        responses.flush().await.expect("flushed");
         let first = memchr::memmem::find(&std::fs::read(&path).expect("a file"), &body[..32]);
         let file = std::fs::File::options().write(true).open(path).expect("a file");
         file.set_len(first.expect("a body") as u64).expect("cut off");

@@ -194,7 +194,7 @@ impl HttpCache {
         match call.stripe {
             StripeRole::Survey | StripeRole::Checksums => {
                 let report = self.report_held_slices(call, body).await;
-                return report.ok_or_log("the held slices cannot be reported")?;
+                return report.ok_or_log("the held slices cannot be reported");
             }
             StripeRole::RightSums => {
                 let held = store.held_slices(&body);
@@ -219,20 +219,18 @@ impl HttpCache {
         None
     }
 
-    /// Lists the slices that this member holds. Returns `None` to a warming call if they are not durable.
+    /// Lists the slices that this member holds. A warming call fails if they are not durable.
     async fn report_held_slices(
         &self,
         call: &ProxyRequest,
         body: SlicedBody,
-    ) -> Result<Option<CallAnswer>, StoreError> {
+    ) -> Result<CallAnswer, StoreError> {
         let store = &self.store;
         drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
         let held = store.held_slices(&body);
         if call.is_warming() {
             store.favor_slices(&body, &held);
-            if !store.flush().await {
-                return Ok(None);
-            }
+            store.flush().await?;
         }
         let mut unverified = None;
         if call.stripe == StripeRole::Checksums {
@@ -242,7 +240,7 @@ impl HttpCache {
             }
         }
         let rank = self.digest_check_rank(call, &body, &held);
-        Ok(Some(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None }))
+        Ok(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
     }
 
     /// Returns this member's priority for hashing the body. `None` unless `call` asks for checksums and a local digest check is running.

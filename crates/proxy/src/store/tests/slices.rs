@@ -114,7 +114,7 @@ impl Member {
     }
 
     async fn damage(&self, upload: u64, index: u64) -> std::fs::File {
-        assert!(self.store.flush().await);
+        self.store.flush().await.expect("flushed");
         let offset = offset_of(&self.cache_file(), &bytes(upload, index)[5000..5032]);
         flip_on_disk(&self.cache_file(), offset)
     }
