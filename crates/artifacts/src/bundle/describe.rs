@@ -95,15 +95,17 @@ impl ArtifactReader {
         Ok(())
     }
 
-    /// Reads a stored file into memory. Returns `None` if the file is unreadable or longer than `limit`.
+    /// Reads a stored file into memory. Fails if the file is unreadable or longer than `limit`.
     pub(crate) async fn read_file(
         &self,
         stored: &Artifact,
         file: &ArtifactFile,
         limit: u64,
-    ) -> Option<Vec<u8>> {
-        let (site, _) = self.begin_record(stored).ok()?;
-        collect(self.open(&site, &SourceFile::from_file(file)).await.ok(), limit).await
+    ) -> Result<Vec<u8>, TransferError> {
+        let (site, _) = self.begin_record(stored)?;
+        let source = SourceFile::from_file(file);
+        let found = self.open(&site, &source).await?;
+        collect(Some(found), limit).await.ok_or_else(|| unreadable_error(&source))
     }
 
     /// Finds the mirror of a stored version, and creates the version's record with an empty file list.

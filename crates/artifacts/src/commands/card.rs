@@ -169,7 +169,11 @@ async fn card_from_descriptions(
 
 async fn card_from_readme(reader: &ArtifactReader, model: &Artifact) -> Option<ModelCard> {
     let file = model.files.iter().find(|file| file.name == README && file.missing.is_none())?;
-    let bytes = reader.read_file(model, file, MAX_DOCUMENT_BYTES).await?;
+    let bytes = reader
+        .read_file(model, file, MAX_DOCUMENT_BYTES)
+        .await
+        .inspect_err(|error| tracing::debug!(%error, "a model card cannot be read"))
+        .ok()?;
     let parse =
         move || card_description(&bytes).ok().flatten().as_ref().map(ModelCard::from_description);
     spawn_blocking(parse).await.ok().flatten()

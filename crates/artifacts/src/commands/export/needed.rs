@@ -50,8 +50,11 @@ async fn read_dependencies(
     for file in &model.files {
         if file.missing.is_none() && is_configuration(&model.name, &file.name) {
             match reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await {
-                Some(bytes) => needs.read(&file.name, &bytes),
-                None => warnings.push(unreadable_warning(&model.name, &file.name)),
+                Ok(bytes) => needs.read(&file.name, &bytes),
+                Err(error) => {
+                    tracing::debug!(%error, "a configuration cannot be read");
+                    warnings.push(unreadable_warning(&model.name, &file.name));
+                }
             }
         }
     }

@@ -68,7 +68,11 @@ fn as_adapter(mut model: Artifact) -> Option<Artifact> {
 async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<ArtifactName>> {
     let mut needs = ModelNeeds::new(&model.name);
     for file in &model.files {
-        let bytes = reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await?;
+        let bytes = reader
+            .read_file(model, file, MAX_CONFIGURATION_BYTES)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
+            .ok()?;
         needs.read(&file.name, &bytes);
     }
     Some(needs.finish().into_iter().filter_map(|need| need.name).collect())
