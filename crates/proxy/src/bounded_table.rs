@@ -19,7 +19,7 @@ pub(crate) struct BoundedTable<V, const MAX: usize> {
 
 impl<V, const MAX: usize> Default for BoundedTable<V, MAX> {
     fn default() -> Self {
-        // Half of the table is for new values. With the library's 3 %, outdated values would leave them hardly any room.
+        // Reserve half of the table for new values. With the library's default of 3 %, outdated values could occupy nearly all of it.
         let mut options = OptionsBuilder::new();
         options.estimated_items_capacity(MAX).weight_capacity(MAX as u64);
         let entries = options.hot_allocation(0.5).ghost_allocation(0.0).build().map_or_else(

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Default)]
 pub struct ChangeCounter(Arc<AtomicU64>);
 
-/// A snapshot of a [`ChangeCounter`]. Take the snapshot before reading the watched state.
+/// A snapshot of a [`ChangeCounter`], used to detect later changes. Take it before reading the watched state, so that no change is missed.
 #[derive(Debug, Clone)]
 pub struct ChangeWatch {
     counter: ChangeCounter,

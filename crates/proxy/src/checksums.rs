@@ -20,12 +20,12 @@ pub(crate) struct RightSums {
     pub(crate) bytes: Range<u64>,
     /// The length of a slice in bytes. Never 0.
     slice_len: u64,
-    /// Bytes that one checksum covers: a slice, or several whose checksums are [folded](fold). Never 0.
+    /// The number of bytes that one checksum covers. This is one slice, or several slices whose checksums are [combined](fold). Never 0.
     group_len: u64,
     sums: Arc<[u32]>,
 }
 
-/// Compares bytes with their [`RightSums`].
+/// Checks a stream of bytes against the slice checksums of a verified body ([`RightSums`]).
 pub(crate) struct SumCheck {
     right: RightSums,
     /// The offset of the next byte, from the start of the range.

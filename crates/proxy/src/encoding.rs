@@ -1,4 +1,4 @@
-//! Decodes text files as editors and shells save them.
+//! Decodes text files in the encodings that editors and shells write: UTF-8 and UTF-16.
 use std::borrow::Cow;
 use std::fmt;
 
@@ -22,7 +22,7 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes).map(Cow::Owned),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes).map(Cow::Owned),
-        // The same without a mark: no text has a NUL beside its first character.
+        // Detect UTF-16 without a byte order mark by a NUL in the first two bytes, which UTF-8 text does not have.
         [first, 0, ..] if *first != 0 => decode_utf16(bytes, u16::from_le_bytes).map(Cow::Owned),
         [0, second, ..] if *second != 0 => decode_utf16(bytes, u16::from_be_bytes).map(Cow::Owned),
         _ => {

@@ -1,4 +1,4 @@
-//! Why a request behind a route gets no response, or not all of it.
+//! The errors of a proxied request.
 use std::sync::Arc;
 
 use thiserror::Error;

@@ -1,7 +1,7 @@
 //! The one place that decides which bytes of a file a response holds, from its status, `Content-Range` and length.
 //!
-//! `settle` corrects the head of every response of a server or a member as it arrives. Afterwards a 200 has no range of bytes, and
-//! `content_range_of` reads that of a 206.
+//! `normalize_range` corrects the head of every response from an origin or a member as it arrives. Afterwards a 200 states no byte range,
+//! and `content_range_of` returns the range of a 206.
 use std::ops::Range;
 
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
@@ -24,7 +24,8 @@ struct StatedRange {
     total: Option<u64>,
 }
 
-/// Whether a successful response holds less than the whole file. Earlier versions stored and served such responses with the status 200.
+/// Whether a successful response holds less than the whole file. This can be true even for a 200, because earlier releases stored and
+/// served partial responses with that status.
 pub fn is_part(status: StatusCode, fields: &HeaderMap) -> bool {
     match StatedRange::from_headers(fields, false) {
         Some(stated) => status.is_success() && !stated.is_whole(length(fields)),
@@ -65,7 +66,7 @@ pub(crate) fn normalize_range(
     let is_as_long = len.is_none_or(|len| len == stated_len);
     let is_from_start = !has_range && !says_part && stated.bytes.start == 0;
     let is_whole = stated.is_whole(len) || is_from_start && stated.total.is_none();
-    // A proxy that compresses a 200 leaves its other fields as they are.
+    // Tolerate a length mismatch in an encoded 200, because a proxy that compresses the body leaves `Content-Range` unchanged.
     let is_recoded = is_whole && !says_part && fields.contains_key(CONTENT_ENCODING);
     let is_whole = is_whole && (is_as_long || len == stated.total || is_recoded);
     if is_whole && !(says_part && is_as_long) {
@@ -93,8 +94,8 @@ pub(crate) fn content_range_of(status: StatusCode, fields: &HeaderMap) -> Option
     length(fields).is_none_or(|len| len == part.bytes().end - part.bytes().start).then_some(part)
 }
 
-/// Whether a 200 might be a mislabelled partial response, because its length fits the first range in `asked`. Only a request without
-/// `Range` can then tell.
+/// Whether a 200 might really be a partial response, because its length fits the first range in the request's `Range` header (`asked`). The
+/// only way to find out is to repeat the request without `Range`.
 pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &HeaderMap) -> bool {
     let fits = || {
         let ranges = strip_prefix_ignore_case(asked.as_bytes(), "bytes=")?;
@@ -103,7 +104,7 @@ pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &Hea
         Some(match (parse_number(first), parse_number(last)) {
             (None, suffix) => suffix == Some(len),
             (Some(0), last) => last?.checked_add(1)? == len,
-            // The end of the file may have shortened it.
+            // A shorter body fits too, because the file may end before the requested range does.
             (Some(first), last) => last.is_none_or(|last| first.saturating_add(len) - 1 <= last),
         })
     };
@@ -121,7 +122,7 @@ impl StatedRange {
         let (range, total) = text.split_once('/').unwrap_or((text, "*"));
         let (first, last) = range.split_once('-')?;
         let total = parse_number(total);
-        // Some servers repeat the end of the request's range, which may be open or beyond the file.
+        // Clamp the end to the file's length. Some servers echo the end of the requested range, which may be missing or beyond the file.
         let end =
             parse_number(last).map(|last| last.saturating_add(1)).into_iter().chain(total).min()?;
         Some(Self { bytes: parse_number(first)?..end, total })

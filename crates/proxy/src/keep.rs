@@ -78,7 +78,7 @@ impl KeepablePath {
     pub fn stem(&self) -> String {
         let Some(located) = &self.located else { return self.route.key(&self.host, &self.uri) };
         match located.target.key.split_once('?') {
-            // The file of a signed link is stored without the signature.
+            // Drop the query of a signed URL, because the file is stored without the signature.
             Some((url, query)) if located.resource.form == Form::File && looks_signed(query) => {
                 url.to_owned()
             }
@@ -115,8 +115,8 @@ impl KeepablePath {
         })
     }
 
-    /// Returns the related paths, such as indexes and file lists, that clients also need when the origin is gone. The node stores them
-    /// automatically.
+    /// Returns the related paths, such as indexes and file lists, that clients need in order to use this path without the origin. The node
+    /// stores them automatically. `content` summarizes the responses cached for this path.
     pub fn companions(&self, content: &StemContent) -> Vec<String> {
         let (Some(located), Some(mirror)) = (&self.located, &self.route.settings.mirror) else {
             return Vec::new();
@@ -142,7 +142,8 @@ impl KeepablePath {
         all.map(|path| format!("{}{path}", self.route.settings.path)).collect()
     }
 
-    /// Fetches the path into the cache again, without client credentials. If `blob` is set, only the body with that key is accepted.
+    /// Fetches the path into the cache again, without client credentials. `part` selects whether to fetch the body or only the headers.
+    /// `blob`, if set, is a content-addressed key, and only the body with that digest is accepted.
     ///
     /// # Errors
     /// Fails if no member has the response and the origin fails or rejects the request.
@@ -176,8 +177,8 @@ impl KeepablePath {
     }
 }
 
-/// Returns the path of the next page of a model hub's file list. Parses the path itself, because only the first page is recognized as a
-/// repository request.
+/// Returns the path of the next page of a model hub's file list, from the `Link` header in `content`. The current page's path is parsed
+/// here, because the usual parser for hub requests recognizes only the first page.
 fn next_page(located: &LocatedResource, content: &StemContent) -> Option<String> {
     let (api, commit) = located.place.path.strip_prefix("api/")?.rsplit_once("/tree/")?;
     let repository = HubRepository::named(api.strip_prefix("models/").unwrap_or(api));

@@ -1,6 +1,7 @@
 //! [`ResponseKey`]: the one place that takes the key of a stored response apart.
 //!
-//! No request target has a `#`, so the parts of a key follow its URL behind one each. All are optional, and they come in this order:
+//! A key is a URL followed by suffixes. Each suffix starts with `#`, which never occurs in a request target. All suffixes are optional, and
+//! they come in this order:
 //!
 //! | part | for |
 //! |---|---|

@@ -1,6 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
-// An incremental build proves in one go that the deeply nested future of a request is `Send`.
+// Raise the limit, because an incremental build recurses through a request's whole deeply nested future to prove that it is `Send`.
 #![recursion_limit = "256"]
 
 mod body;

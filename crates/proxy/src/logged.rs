@@ -1,7 +1,7 @@
 //! [`LoggedResult`]: logs the cause of a failure that the caller recovers from.
 use std::error::Error;
 
-/// A result whose caller has the same fallback for a failure as for an absent value.
+/// Converts a `Result` into an `Option` and logs the error, for callers that treat a failure like a missing value.
 pub(crate) trait LoggedResult<T> {
     /// Like [`Result::ok`], but logs `message` with the error and its causes at debug level.
     fn ok_or_log(self, message: &str) -> Option<T>;

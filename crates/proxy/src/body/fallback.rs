@@ -25,8 +25,9 @@ use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Maximum number of times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
-/// Maximum number of rounds of resume requests, where a round tries each applicable [`Way`]. Rounds are repeated only after a response with
-/// the same `Last-Modified` but a different `ETag`, because a load balancer may send a retry to the original server.
+/// Maximum number of rounds in one attempt to resume a body. Each round tries every applicable kind of request ([`Way`]). Further rounds
+/// happen only after a response with the same `Last-Modified` but another `ETag`. That suggests a load balancer, which may send a retry to
+/// the server that has the original `ETag`.
 const MAX_ROUNDS: usize = 3;
 /// The retry delays while the origin is unavailable. The total covers an origin restart but stays below clients' read timeouts.
 const RETRY_DELAYS_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
@@ -108,7 +109,8 @@ impl OriginFallback {
         self.request.hasher(self.head.headers(), self.len)
     }
 
-    /// Requests the body again. The result covers at least `wanted.start..=at`, where `at` is the reader's current offset.
+    /// Requests the range `wanted` of the body again. `at` is the reader's current offset, which lies after `wanted.start` if earlier bytes
+    /// must be reread. The returned body covers at least `wanted.start..=at`.
     ///
     /// Without a [safe validator](Stored::has_safe_validator) the content may have changed, so the caller must compare the bytes.
     pub(crate) async fn resume(
@@ -153,13 +155,14 @@ impl OriginFallback {
                 };
                 tokio::time::sleep(Duration::from_millis(pauses.next().ok_or(error)?)).await;
             };
-            // A range that the origin has shortened may end before the reader's place.
+            // The origin may send a shorter range than requested, so check that it includes the reader's offset.
             let is_of_use = |bytes: &Range<u64>| bytes.start <= wanted.start && at < bytes.end;
             if let Some(bytes) = self.range_in_response(&response).filter(is_of_use) {
                 if way != Way::Rest && has_ranges {
                     self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
                 }
-                // The origin may have shortened the range, so its end need not be that of the body.
+                // Take the body's length from the total in `Content-Range`. The range itself may end early, because the origin may shorten
+                // it.
                 let range = response.range_and_total_len().0;
                 self.len = self.len.or(range.map(|range| range.complete_len()));
                 let is_shareable = response.may_update(&self.request, &self.head);
@@ -205,7 +208,7 @@ impl OriginFallback {
         fields: HeaderMap,
         via: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
-        // The origin may no longer have this version.
+        // Ask the members that store a copy first, because the origin may no longer have this version.
         if self.bodies.may_ask_holders(&self.request)
             && self.request.method == Method::GET
             && let Some(held) = Box::pin(self.bodies.origins.ask_holders(
@@ -218,7 +221,7 @@ impl OriginFallback {
         {
             return Ok(held);
         }
-        // The request may have been a POST.
+        // Always use `GET`, because the original request may have been a `POST`.
         self.bodies
             .origins
             .send(&self.request, self.request.to_origin(Method::GET, fields, no_body()), via)
@@ -233,14 +236,16 @@ impl OriginFallback {
         for name in CONDITIONAL_HEADERS.iter().chain([&IF_RANGE, &http::header::CONTENT_LENGTH]) {
             fields.remove(name);
         }
-        // The client may share a coding that the origin chose from another list.
+        // Send the `Accept-Encoding` with which the response was first fetched. This client's own list could make the origin choose another
+        // encoding.
         if let Some(codings) = self.head.selecting().remove(ACCEPT_ENCODING) {
             fields.insert(ACCEPT_ENCODING, codings);
         }
         match way {
             Way::Rest => {
                 fields.insert(RANGE, range_field(wanted));
-                // Many origins ignore the range beside a date, so that is only compared in the response.
+                // Send `If-Range` only with an `ETag`, because many origins ignore `Range` if `If-Range` is a date. The date is compared
+                // when the response arrives.
                 if let Some(tag) = self
                     .head
                     .headers()
@@ -263,8 +268,8 @@ impl OriginFallback {
         self.range_in_message(head.status, &head.headers, body.size_hint().exact())
     }
 
-    /// Returns the byte range in a response with this `status`, the headers `new` and a body of `own_len` bytes. A whole body gives
-    /// `0..u64::MAX`. Returns `None` for an unexpected status or a different version of the body.
+    /// Returns which bytes of the body a new response contains, given its `status`, its headers (`new`) and its content length (`own_len`).
+    /// A whole body gives `0..u64::MAX`. Returns `None` for an unexpected status or a different version of the body.
     pub(crate) fn range_in_message(
         &self,
         status: StatusCode,
@@ -279,23 +284,23 @@ impl OriginFallback {
             (status == self.head.status()).then_some((0..u64::MAX, own_len))?
         };
         let is_equal = |name| known.get(&name) == new.get(&name);
-        // The response to `If-Range` may leave out fields that the client has already (RFC 9110 §15.3.7).
-        // Only the length then tells it from a range of another coding with the same tag.
+        // A response to `If-Range` may omit headers that the client already has, such as `Content-Encoding` (RFC 9110 §15.3.7). Accept that
+        // only if the body's length is known, because nothing else distinguishes two encodings with the same `ETag`.
         let is_left_out = is_part
             && self.has_strong_etag()
             && self.len.is_some()
             && !new.contains_key(CONTENT_ENCODING);
-        // Without a validator, equal first bytes say nothing about the length.
+        // Compare the lengths too. Without a validator, a body that begins with the same bytes could still be longer or shorter.
         let is_as_long = match (self.len, len) {
             (Some(known), Some(new)) => known == new,
-            // A mirror's filter hides the length of a document, and makes its tag weak.
+            // Any `ETag` suffices for a mirror, because filtering a document hides its length and makes its `ETag` weak.
             (Some(_), None) => {
                 self.head.has_safe_validator()
                     || self.request.is_mirror_step() && known.contains_key(ETAG)
             }
             (None, _) => true,
         };
-        // The servers of a CDN may each have their own tag for a file.
+        // A matching digest overrides the `ETag`, because each server of a CDN may have its own `ETag` for the same file.
         let has_digest = self.digest().is_some() && is_equal(DIGEST_HEADER);
         let is_same = (has_digest
             || is_equal(ETAG) && (self.has_strong_etag() || is_equal(LAST_MODIFIED)))
@@ -305,8 +310,9 @@ impl OriginFallback {
         is_same.then_some(bytes)
     }
 
-    /// Whether `fields`, the headers stored by another member, record the same origin `ETag` or length (the "witness") as this body.
-    /// Without this check, a URL that falsely claims a digest could read another file's slices. Always true if either body was imported.
+    /// Whether the headers `fields`, stored by another member, have the same witness as this body. The witness is the `ETag` or length that
+    /// the origin sent. Comparing it stops a URL that falsely claims a digest from reading another file's slices. Always true if either
+    /// body was imported.
     pub(crate) fn has_witness_in(&self, fields: &HeaderMap) -> bool {
         witnesses_agree(self.head.headers(), fields)
     }
@@ -317,8 +323,8 @@ impl OriginFallback {
             && self.has_witness_in(body.head.headers())
     }
 
-    /// Whether the headers `new` match the original response's, ignoring [`VOLATILE_HEADERS`] ones. Always true if the original has an
-    /// `ETag` or `Last-Modified`, which the caller must already have compared with [`Self::range_in_response`].
+    /// Whether the headers `new` match the original response's, apart from [`VOLATILE_HEADERS`]. Always true if the original has an `ETag`
+    /// or `Last-Modified`. The caller must already have checked those validators by calling [`Self::range_in_response`].
     fn has_same_head(&self, new: &HeaderMap) -> bool {
         let known = self.head.headers();
         let mut shared = known

@@ -1,7 +1,7 @@
 //! [`OriginStream`]: the bytes of one version of a body, from as many responses as it takes.
 //!
-//! All bytes of an origin pass here, whether they are stored as a whole body or as a slice, or go to one client. Nothing else resumes
-//! a response, or holds back its end for a digest.
+//! All body bytes from an origin pass through this type, whether they are stored whole, stored in slices or sent to one client. No other
+//! code resumes a response, or holds back its last bytes for a digest check.
 use std::future::{pending, poll_fn};
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ use crate::upstream::{BodyReader, OriginBody, OriginError};
 
 /// Timeout for the request that is meant to replace a slow response. The slow response is not read in the meantime.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Minimum number of bytes that must match to resume from a response whose headers differ from the original's. Applies only if there is no
-/// `ETag` or `Last-Modified` to compare.
+/// Minimum number of already delivered bytes that a new response must repeat before a download resumes from it. Applies only if its headers
+/// differ from the original response's and there is no `ETag` or `Last-Modified`, so only the content can identify the version.
 const MIN_COMPARED_BYTES: u64 = 1024;
 
 /// Streams a body, or a range of a body, from the origin.
@@ -164,7 +164,8 @@ impl OriginStream {
             times,
         );
         if !version.has_safe_validator() {
-            // The failure of a member must not cut what the origin would have delivered, so only a relayed body is worth a checksum.
+            // Resuming without a safe validator needs a checksum. Compute one only for a body relayed by another member, because that
+            // member's failure must not abort a download that the origin would have completed.
             if owner.is_none() {
                 return stream;
             }
@@ -267,7 +268,7 @@ impl OriginStream {
         let Some(hasher) = &mut self.hasher else { return Ok(()) };
         hasher.update(bytes).await.map_err(OriginError::broken)?;
         if !self.progress.has_known_end() {
-            // Only the next bytes tell that these are not the last.
+            // The length is unknown, so peek ahead to learn whether these bytes are the last.
             Box::pin(self.read_or_resume(|body, cx, _| body.poll_peek(cx))).await?;
         }
         match self.hasher.take_if(|_| self.progress.remaining() == 0) {
@@ -278,8 +279,8 @@ impl OriginStream {
         }
     }
 
-    /// Reads from the response with `poll`, which gets the number of bytes left, and resumes with a new response after
-    /// a failure. `None` if the body is complete.
+    /// Reads from the response by calling `poll` with the number of bytes left. If the response fails or is too slow, continues from a new
+    /// response. Returns `None` at the end of the body.
     async fn read_or_resume<T>(
         &mut self,
         mut poll: impl FnMut(&mut BodyReader, &mut Context<'_>, u64) -> Polled<T>,
@@ -304,7 +305,7 @@ impl OriginStream {
                 read = bodies.origins.read_from_owner(request, *owner, reading) => Some(read),
                 () = is_slow => None,
             };
-            // Boxed, as are all rare steps, so that each response does not carry their state.
+            // Box the futures of rare steps, so that their state does not enlarge the future of every response.
             match read {
                 Some(Ok(Some(next))) => return Ok(Some(next)),
                 Some(Ok(None)) if !self.progress.has_known_end() => {
@@ -326,14 +327,14 @@ impl OriginStream {
             return Err(error);
         }
         let hasher = self.spare_hasher.take();
-        // That no response continues it says less than why it broke off.
+        // If resuming fails too, report the original error, which is more informative, unless the new error is permanent.
         self.resume(hasher, OnOutage::Wait)
             .await
             .map_err(|new| if new.is_permanent() { new } else { error })
     }
 
-    /// Switches to a new response, once it has reached the same byte of the same version. `hasher`, if given, replaces
-    /// the stream's hasher.
+    /// Requests the same version of the body again, reads the new response up to the current offset, and then switches to it. `hasher`, if
+    /// given, hashes the body from its start and replaces the stream's hasher.
     async fn resume(
         &mut self,
         hasher: Option<Box<Hasher>>,
@@ -347,11 +348,12 @@ impl OriginStream {
             (false, Some(_)) => *first,
             (false, None) => return Err(OriginError::Replaced),
         };
-        // The fallback limits the attempts at one offset.
+        // This loop ends because `fallback.resume` limits the number of attempts at one offset.
         loop {
             let ResumedBody { body, start, is_shareable, has_same_head } =
                 fallback.resume(from..rest.end, rest.start, on_outage).await?;
-            // The client has the old head, which must not get the body of another version.
+            // The client already has the old headers, so it must not get the body of another version. If the headers differ, require enough
+            // delivered bytes to compare.
             let may_differ = !has_same_head && rest.start - from < MIN_COMPARED_BYTES;
             if may_differ || self.is_shared && !is_shareable {
                 return Err(OriginError::Replaced);
@@ -367,7 +369,8 @@ impl OriginStream {
             {
                 continue;
             }
-            // Without a checksum, the client's bytes came from a body that was verified.
+            // Compare the reread bytes with the delivered bytes. If there is no checksum, the delivered bytes came from a verified body and
+            // need no comparison.
             if from < rest.start
                 && checksum.as_ref().is_some_and(|sum| sum.finalize() != repeated.finalize())
             {

@@ -8,8 +8,8 @@ pub(crate) fn new_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc64Nvme)
 }
 
-/// Creates a CRC-32C, which takes less than half the time of [`new_checksum`]. It suffices for a body with a digest, because such a body
-/// has only one valid version, so the checksum only has to detect corruption.
+/// Creates a CRC-32C for detecting corruption in a body that has a digest. Such a body has only one valid version, so it does not need the
+/// CRC-64 of [`new_checksum`], which takes more than twice as long.
 pub(crate) fn new_damage_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc32Iscsi)
 }

@@ -26,7 +26,8 @@ use crate::store::responses::ResponseStore;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// Maximum number of remembered bodies that did not match their publisher's checksum.
+/// Maximum number of remembered mismatches between a body and its publisher's checksum file. Such a body is cached only if the same bytes
+/// arrive a second time.
 const MAX_TOLERATED_MISMATCHES: usize = 4096;
 
 /// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
@@ -50,8 +51,9 @@ pub(crate) struct BodyService {
 }
 
 impl BodyService {
-    /// Whether to look for the response on all other members, because one of them may have the only copy. This applies to offline routes
-    /// and to kept or imported files, but never to a member's own `only-if-cached` request.
+    /// Whether to look for the response on all other cluster members, because one of them may have the only copy. This applies to offline
+    /// routes, and to files that are kept (protected from eviction) or imported. It never applies to connection-based authentication, or to
+    /// another member's `only-if-cached` request.
     pub(crate) fn may_ask_holders(&self, request: &ProxyRequest) -> bool {
         let Some(members) = &self.origins.members else { return false };
         (request.route.settings.offline
@@ -153,7 +155,8 @@ impl BodyService {
         OriginError::WrongDigest
     }
 
-    /// Records that clients may have received corrupt bytes of this body, so that they cannot complete the file with a range request.
+    /// Records that clients may have received corrupt bytes of this body. The record stops them from completing the corrupt file with a
+    /// range request.
     pub(crate) fn note_wrong_bytes(&self, request: &ProxyRequest) {
         for name in request.names_of_body() {
             self.hints.insert(&name, UrlHint::WrongDigest);
@@ -179,7 +182,7 @@ impl BodyService {
         if !is_repeated {
             self.tolerated.insert((&key, &actual), ());
             self.in_flight.mark_purged(&Purge::Key(key.clone()));
-            // The head of a body in slices is stored already.
+            // Remove the key too, because the head of a sliced body has already been stored.
             let store = self.store.clone();
             self.background.spawn(async move {
                 store.remove(&key).await;

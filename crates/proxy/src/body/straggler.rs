@@ -1,7 +1,7 @@
 //! [`StragglerSignal`]: decides when a response that is reported as slow is replaced by a new request.
 //!
-//! A fill measures how fast the node reads a slice. After the node itself has stalled, a slice therefore looks slow although its bytes
-//! are waiting in the socket.
+//! The speed of a slice is measured by how fast the node reads it. After the node itself has stalled, a slice therefore looks slow although
+//! its bytes are waiting in the socket. A short grace period lets such a slice finish.
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
-/// How long a slice may take to finish after its reader has seen the report.
+/// How long a slice that was reported as slow may still take before its response is replaced. The time starts when the slice's reader sees
+/// the report.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// Receives the report that one slice is slow.
+/// Tells the reader of a slice when to replace its response, which is a grace period after the download was reported as slow.
 pub(super) struct StragglerSignal {
     report: Arc<Notify>,
-    /// Set from the report until the response is replaced. Boxed, because few slices are slow.
+    /// The timer of the grace period. It is set from the report until the response is replaced, and boxed because few slices are slow.
     grace: Option<Pin<Box<Sleep>>>,
 }
 

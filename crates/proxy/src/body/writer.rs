@@ -31,8 +31,8 @@ use crate::store::timed::TimedWriter;
 use crate::store::verified::SummedObject;
 use crate::upstream::OriginError;
 
-/// The interval at which the writer checks whether a body still has readers. Without readers, it releases the body's cache pins, or aborts
-/// a download of unknown length, which might never end.
+/// The interval at which the writer checks whether a body still has readers. Once there are none, the writer unpins the body in the cache.
+/// It also aborts a download of unknown length, which might never end.
 const READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum cached size of a body that is delimited only by the connection closing. Such a body counts as complete (RFC 9112 §8), but cannot
 /// be distinguished from one truncated by a server crash.
@@ -42,8 +42,8 @@ const MAX_CLOSE_DELIMITED_BYTES: u64 = 1 << 20;
 /// they would have to read from the disk.
 const YIELD_AFTER_BYTES: u64 = 256 * 1024;
 
-/// Maximum length of a whole body that is stored without a CRC. The CRC saves other members from hashing the body, but hashing such a short
-/// body takes less time than requesting it.
+/// Bodies up to this length are stored without a CRC. The CRC lets another member check its copy without computing the digest, but for such
+/// a short body the digest takes less time than the request.
 const MAX_BYTES_WITHOUT_CRC: u64 = 16 * 1024;
 
 /// The minimum time between warnings about responses that could not be stored, because a failing disk affects all of
@@ -86,7 +86,7 @@ impl BodyWriter {
         (mut writer, own_key): (TimedWriter, String),
         memory: OwnedSemaphorePermit,
     ) -> Self {
-        // No client waits for the end of the store.
+        // Let the cache delay and batch the writes, because no client waits for the body to be stored.
         writer.share_writes();
         let publisher = Publisher::default();
         let in_cache = writer.follow();
@@ -105,8 +105,8 @@ impl BodyWriter {
         Self { shared, publisher, following, writer, guard, fallback, memory, seen: None }
     }
 
-    /// Sets `seen`, the receive time of the stored response that this body replaces. If the key is kept (protected from eviction), an error
-    /// response may overwrite only that response.
+    /// Identifies the stored response that this body replaces by `seen`, the time at which it was received. If the key is kept (protected
+    /// from eviction), an error response may overwrite that response but not a newer successful one.
     pub(crate) fn replacing(self, seen: Option<Timestamp>) -> Self {
         Self { seen, ..self }
     }
@@ -127,7 +127,7 @@ impl BodyWriter {
         let transfer =
             Transfer::new(OriginStream::for_whole_body(self.fallback.clone(), response), &self);
         let mut run = boxed::in_place(|| self.run(transfer, limit, is_for_client));
-        // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
+        // A short body usually arrives with its head. Poll once before spawning, so that the client gets both in one write.
         if !is_short || run.as_mut().now_or_never().is_none() {
             tokio::spawn(run);
         }
@@ -144,7 +144,8 @@ impl BodyWriter {
         (rest, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
     }
 
-    /// Receives the body and stores it, unless it is longer than `left` bytes.
+    /// Receives the body and stores it, unless it is longer than `left` bytes. `is_for_client` is true if a client's request caused the
+    /// fetch. A body of unknown length is then abandoned once it has no readers.
     async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
         let Self { shared, publisher, following, writer, guard, fallback, mut memory, seen } = self;
         let OriginFallback { bodies, request, .. } = &fallback;
@@ -172,10 +173,11 @@ impl BodyWriter {
         };
         let key = request.key();
         match filled {
-            // Otherwise the later files of the same run would evict it, in a cache that is full of objects with hits.
+            // Favor a file that was fetched to warm the cache. If the cache is full of objects with hits, the later files of the same run
+            // would otherwise evict it.
             Ok(()) if request.is_warming() => shared.favor(),
             Ok(()) => {}
-            // The fetch has known that, and has named the reason.
+            // The length was known in advance, so the fetch has already recorded why the body is not stored.
             Err(Unfilled::Store(NotStored::TooLong)) if len.is_some() => {}
             Err(Unfilled::Upstream(error)) => {
                 if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
@@ -191,7 +193,7 @@ impl BodyWriter {
             }
             Err(Unfilled::Store(error)) => {
                 if matches!(error, NotStored::TooLong) {
-                    // Only a body of unknown length comes this far.
+                    // The body's length is unknown here, so report the smallest length that exceeds the limit.
                     bodies.note_too_large(request, left.saturating_add(1), left);
                     bodies.hints.insert(
                         key,
@@ -217,8 +219,8 @@ impl BodyWriter {
     }
 }
 
-/// Pins a received body in the cache, and returns a future that holds the pins until slow readers finish or the cache revokes the pins.
-/// This lets readers finish after a purge, when the origin usually no longer has the same bytes.
+/// Pins a received body in the cache, so that slow readers can finish even after a purge, when the origin usually no longer has the same
+/// bytes. The returned future holds the pins until the readers are gone or the cache needs the space.
 fn pin_for_readers(
     following: &Following,
     arrival: Arc<Arrival>,
@@ -393,7 +395,7 @@ impl Sink<Received> for Storing<'_> {
     async fn write(&mut self, received: &Received) -> Result<(), NotStored> {
         let new = received.buffer.len() - received.from;
         let Some(left) = self.left.checked_sub(new as u64) else {
-            // Readers that are behind go on with the bytes that were written.
+            // Finish without committing, so that lagging readers can still read the bytes already written.
             if let Some(writer) = self.writer.take() {
                 Box::pin(writer.finish_unstored()).await?;
             }
@@ -427,7 +429,7 @@ impl Sink<Received> for Storing<'_> {
         writer.write_shared(self.last).await?;
         let _waiting = self.fallback.bodies.memory.add_to_backlog(writer.written());
         if self.guard.is_outdated() {
-            // Clients that have begun to read it may finish.
+            // The response was purged. Finish without committing, so that its current readers can still complete.
             writer.finish_unstored().await?;
             return Err(NotStored::Purged);
         }
@@ -444,8 +446,9 @@ impl Sink<Received> for Storing<'_> {
     }
 }
 
-/// Commits a response whose key is kept (protected from eviction). An error response never replaces a success stored since the lookup. Also
-/// removes the previous response's slices, which eviction would never free.
+/// Commits a response whose key is kept (protected from eviction), and removes the previous response's slices, which eviction would never
+/// free. An error response is not committed if a successful one was stored since the request's lookup. `seen` is when the response found by
+/// that lookup was received.
 async fn finish_kept(
     writer: TimedWriter,
     own_key: &str,

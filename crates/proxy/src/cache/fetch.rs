@@ -1,7 +1,8 @@
-//! One client's request to the origin, and what its response does to the cache.
+//! Sends one client's request to the origin, and updates the cache from the response.
 //!
-//! [`OriginFetch::run`] sends the request as its [`FetchPlan`] says. The response confirms the stale one, is stored whole or begins a fill, or
-//! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
+//! [`OriginFetch::run`] sends the request with the modifications in its [`FetchPlan`]. The response either revalidates the stale response,
+//! is stored whole or in slices, or is forwarded uncached. If a modification made the response useless to the client, the request is
+//! repeated unmodified.
 mod excess;
 mod overtaken;
 mod refused;
@@ -58,8 +59,8 @@ pub(crate) struct OriginFetch {
     /// The node's purge counter before the cache lookup, used to detect purges that race with this fetch.
     purges: u64,
     is_for_client: bool,
-    /// The request modification that is suspected of causing an origin error. If the unmodified retry succeeds, this hint is saved for the
-    /// URL.
+    /// The hint that disables a request modification suspected of causing an origin error. It is saved for the URL if the unmodified retry
+    /// succeeds.
     blamed: Option<UrlHint>,
     /// Why the previous response was not stored, if the request is being repeated.
     refused: Option<Reason>,
@@ -73,7 +74,8 @@ pub(crate) struct OriginFetch {
     has_taken_over: bool,
 }
 
-/// How a fetch uses the member that owns the response, if that is another member.
+/// The role in this fetch of the key's owner, the cluster member that fetches and stores the URL. Applies only if the owner is another
+/// member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OwnerRole {
     /// Send a shareable request to the owning member first, and store a local copy of the response.
@@ -187,14 +189,14 @@ impl OriginFetch {
     ) -> Result<ProxyResponse, ProxyError> {
         match self.store(response).await {
             FetchStep::Done(obtained) => self.finish(obtained).await,
-            // Only a changed request is repeated.
+            // This case does not occur, because only a modified request is ever repeated.
             FetchStep::Repeat(_) => Err(OriginError::Replaced.into()),
         }
     }
 
     /// Makes the client's response.
     async fn finish(&mut self, obtained: ObtainedResponse) -> Result<ProxyResponse, ProxyError> {
-        // The followers know the result, and later clients must not wait for this one.
+        // Leave the in-flight table now. The waiting clients already have the result, and later clients must not wait for this fetch.
         self.guard = None;
         match obtained {
             ObtainedResponse::Cached(grant, result, _first_bytes) => {
@@ -253,7 +255,7 @@ impl OriginFetch {
                 let stale = stale.clone();
                 Box::pin(self.handle_revalidated(stale, response)).await
             }
-            // The answer of a backup must not hide the file once its origin is back.
+            // Do not store a backup origin's error, because it would hide the file after the primary origin recovers.
             Outcome::Replaced if self.verdict != AnswerVerdict::Outage(Failure::Unreachable) => {
                 self.store(response).await
             }
@@ -313,7 +315,7 @@ impl OriginFetch {
         if entry.has_tags_of(head) {
             return self.cache.store.renew(entry, head).await;
         }
-        // The cache cannot know of a purge of the new tags since the origin answered, but the in-flight table does.
+        // The new tags may have been purged since the origin answered. Only the in-flight table can detect that, so register there first.
         if self.register_as_writer(head).is_some() {
             self.cache.store.renew(entry, head).await;
         }
@@ -329,7 +331,7 @@ impl OriginFetch {
         }
         let request = self.request.clone();
         let status = response.head.status;
-        // The rules must see whether the range was asked for with `If-Range`.
+        // A slice request is sent without `If-Range`. Remove it here too, because the caching rules depend on whether it was sent.
         let sliced: Option<HeaderMap> = self.plan.requests_slice().then(|| {
             let mut sent = request.origin_headers().clone();
             sent.remove(http::header::IF_RANGE);
@@ -417,7 +419,7 @@ impl OriginFetch {
             bodies.refusals.record(&self.request, reason, response.head.status, &fields, len);
             CacheResult::new(status, Served::Miss, reason)
         } else if len.is_none() && last == Some(Reason::TooLarge) {
-            // Without a length, only the last response tells that this one will outgrow the limit too.
+            // The length is unknown, but the previous response exceeded the limit, so report this response as too large as well.
             CacheResult::new(status, Served::Miss, Reason::TooLarge)
         } else {
             let reason = Reason::for_fetched(&self.request, self.why, &shared.head);
@@ -451,8 +453,8 @@ impl OriginFetch {
         Ok(Some(writer.replacing(self.seen)))
     }
 
-    /// Registers this fetch in the in-flight table as the one that stores the response. Returns `None` if a purge may apply, or another
-    /// fetch is already storing it.
+    /// Registers this fetch in the in-flight table as the writer of the response. Returns `None` if the response may have been purged since
+    /// the lookup, or if another fetch is already storing it.
     fn register_as_writer(&mut self, head: &Stored) -> Option<&LeaderGuard> {
         if self.guard.is_none() {
             let request = &self.request;
@@ -539,7 +541,8 @@ impl OriginFetch {
         }
     }
 
-    /// Disables request collapsing for this key, unless `status` results from this request's own range, conditions or signature.
+    /// Disables request collapsing for this key after a response that cannot be shared. Does nothing if `status` may result from this
+    /// request's own range, conditions or signature, because other clients may then still get a shareable response.
     fn disable_collapsing(&self, status: StatusCode) {
         if !matches!(status.as_u16(), 304 | 412 | 416)
             && self.request.method == Method::GET
@@ -568,7 +571,7 @@ impl OriginFetch {
     }
 }
 
-/// The error for a client whose origin gave no response.
+/// Converts an origin failure into the client's error. `has_stale` is true if a stale response is stored but could not be revalidated.
 pub(crate) fn to_proxy_error(error: Arc<OriginError>, has_stale: bool) -> ProxyError {
     if has_stale { ProxyError::Unconfirmed(error) } else { ProxyError::Origin(error) }
 }

@@ -75,14 +75,14 @@ impl HttpCache {
                 CacheResult::bypass(Forward::Method, Reason::Method),
             ));
         }
-        // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).
+        // Store the response, because a response to a `POST` may answer a later `GET` (RFC 9110 §9.3.3).
         let fetch =
             OriginFetch::new(&self, &request, FetchPlan::AS_SENT, None, Forward::Method, purges);
         fetch.answer_with(response).await
     }
 
-    /// Removes the stored responses that a response invalidates. Returns by how much this raised the node's purge
-    /// counter.
+    /// Removes the stored responses that `response` invalidates, for example after a `PUT`. Returns the amount added to the node's purge
+    /// counter, so that the caller can tell its own purges from concurrent ones.
     async fn invalidate_after(
         &self,
         routes: &Routes,
@@ -95,7 +95,7 @@ impl HttpCache {
         };
         let mut keys: Vec<String> = uris.into_iter().map(key_of).collect();
         if request.preset().is_some() && !keys.is_empty() {
-            // They may be URLs for which the mirror has other keys.
+            // A mirror may store these URLs under normalized keys, so invalidate those keys too.
             keys.extend(keys.iter().flat_map(|key| routes.identities(key)).collect::<Vec<_>>());
             let changed = request.route.prefixes_changed_by(request.original.path_and_query.path());
             join_all(changed.iter().map(|prefix| self.mark_mutable_stale(prefix))).await;
@@ -107,7 +107,8 @@ impl HttpCache {
         if let Some(members) = &self.origins.members {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
-        // A deploy reads the index that it then writes back. A `POST` is only a query there, such as `npm audit`.
+        // Remove the mirror's derived entries too, because a deploy reads an index and writes it back, so it must not get an old copy. Skip
+        // `POST`, which on a mirror is only a query, such as `npm audit`.
         if request.preset().is_some() && request.method != Method::POST {
             for key in keys.iter().filter(|key| routes.may_have_forms(key)) {
                 self.invalidate_derived(key).await;

@@ -1,4 +1,5 @@
-//! `GET` and `HEAD` behind a route, from top to bottom: look up, relay or collapse, then fetch or follow.
+//! Handles a proxied `GET` or `HEAD`: looks it up in the cache, and on a miss relays it to another member, joins a running fetch or starts
+//! a fetch.
 //!
 //! Futures of rare cases are boxed, because every request allocates and copies as much state as its largest case needs.
 use std::sync::Arc;
@@ -29,10 +30,10 @@ use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
 use crate::upstream::OriginError;
 
-/// Maximum time that a collapsed request waits for another client's response headers. The limit is needed because a long poll cannot be
-/// told from a slow origin.
+/// Maximum time that a collapsed request waits for the response headers of another client's fetch. The wait must be bounded because that
+/// fetch may be a long poll, which looks just like a slow origin.
 const MAX_COLLAPSE_WAIT: Duration = Duration::from_secs(5);
-/// Maximum number of other clients' fetches that a client waits for without getting a response.
+/// Maximum number of times that a request waits for another client's fetch without getting a usable response. It then fetches on its own.
 const MAX_COLLAPSE_ATTEMPTS: u32 = 3;
 
 type Answer = Result<ProxyResponse, ProxyError>;
@@ -83,10 +84,12 @@ impl HttpCache {
                 }
                 return Ok(response);
             }
-            // A slice may have shown that the origin has another version, which can be stored.
+            // The stored response was unusable, so look again. A slice request may have removed it on finding a new version at the origin,
+            // and that version can be stored.
             found = Box::pin(self.look_up(request, false)).await;
             if let Some(stored) = &found.response {
-                // A copy that lacks a slice would fetch it from the owner, which such a request does not allow.
+                // Relay a request for verified bytes to the owner. The local copy lacks a slice, and such a request is not allowed to fetch
+                // it.
                 if request.needs_verified
                     && !request.stripe.is_slice()
                     && stored.entry().is_some_and(|entry| !entry.is_striped())
@@ -101,11 +104,12 @@ impl HttpCache {
             }
             decision = self.decide(request, &found);
         }
-        // A mirror has no long polls, and a client that gave up waiting would fetch a large file once more.
+        // Mirror requests wait for the full response timeout. They are never long polls, and giving up early would download a large file
+        // twice.
         let settings = &request.route.settings;
         let max_wait =
             if request.is_mirror_step() { settings.response_timeout } else { MAX_COLLAPSE_WAIT };
-        // A request that has come back through a loop of origins would wait for itself.
+        // Do not collapse a request that has looped back to this node, because it would wait for itself.
         let is_alone =
             !request.client.is_member && self.origins.client_for(request).is_loop(&request.headers);
         let cache = self.clone();
@@ -161,8 +165,8 @@ impl HttpCache {
     }
 }
 
-/// Whether `flight` is still waiting for response headers, and its request matches `request` in the scheme (HTTP or HTTPS) and in all known
-/// `Vary` headers.
+/// Whether `request` is likely to get the same variant as the running fetch `flight`. The fetch must still be waiting for response headers.
+/// Both requests must use the same scheme (HTTP or HTTPS), and agree in all `Vary` headers known from `found`.
 fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRequest) -> bool {
     let variants = found.variants.as_ref();
     flight.is_waiting()
@@ -173,7 +177,8 @@ fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRe
 }
 
 impl Miss {
-    /// Boxes [`Self::run`], so that only this crate compiles the path of a miss.
+    /// Returns [`Self::run`] as a boxed future, so that the code for a miss is compiled only in this crate and not again in its callers'
+    /// crates.
     fn answer(
         self,
         found: LookupCandidate,
@@ -188,7 +193,7 @@ impl Miss {
                 LookupDecision::Serve(grant, result) => {
                     Some(Box::pin(self.serve(&grant, result)).await)
                 }
-                // The owner may have stored what this member only relays.
+                // Nothing usable is stored here, but the key's owner may have the response.
                 LookupDecision::Unavailable => Some(
                     self.relay(&found, Forward::UriMiss)
                         .await
@@ -222,8 +227,8 @@ impl Miss {
     ) -> Option<Answer> {
         let cache = self.cache.clone();
         let request = self.request.clone();
-        // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
-        // A mirror needs the body for the next outage.
+        // Fetch the body even if this client would accept a 304. After an unsuccessful wait, other clients may join this fetch and need the
+        // body. A mirror needs the body to serve it in an outage.
         let for_others = self.waits > 0 && !self.is_alone || request.is_mirror_step();
         let plan = FetchPlan::new(&cache, &request, stale.as_ref(), for_others);
         let is_first_try = self.waits == 0 && self.owner == OwnerRole::Supplies;
@@ -315,7 +320,8 @@ impl Miss {
                 FetchState::Stored(response, status) => (response, status),
                 FetchState::Waiting | FetchState::Retry => return None,
                 FetchState::Unshared => {
-                    // The leader's credentials may have been the reason, so clients without any try once more together.
+                    // The leader's credentials may have made the response unshareable, so clients without credentials try again to share a
+                    // fetch.
                     self.is_alone = self.request.head().has_credentials()
                         || !flight.cause.head().has_credentials();
                     return None;
@@ -333,7 +339,8 @@ impl Miss {
                         let result = CacheResult::joined(status, Reason::OriginError);
                         return Some(self.serve(&grant, result).await);
                     }
-                    // Any other error may have been that of one connection. After a timeout, the client has waited long enough.
+                    // Fail after a timeout, because the client has waited long enough. Retry after any other error, which may have affected
+                    // only the leader's connection.
                     let is_final =
                         |error: &Arc<OriginError>| matches!(**error, OriginError::TimedOut);
                     return error
@@ -347,7 +354,8 @@ impl Miss {
             Occasion::Waited(flight.cause.head()),
             now(),
         ) else {
-            // Clients with another variant can still share a fetch. Those with other credentials cannot.
+            // A client that needs another variant can still share a new fetch. If the variant matches, the credentials differ, so the
+            // client fetches alone.
             self.is_alone |= self.request.matches_variant(&response.head);
             return None;
         };

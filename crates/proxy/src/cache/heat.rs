@@ -1,7 +1,7 @@
-//! Which responses of other members are hot on this one, and so worth a copy of its own.
+//! Tracks which responses this member relays from other members often enough to justify a local copy.
 //!
-//! The heat of a response is the number of times that it was relayed lately. A range counts as its share of the whole, so a download in
-//! many ranges counts once. *Lately* is measured in relayed bytes instead of seconds, because traffic is what pushes a copy out of a cache.
+//! The heat of a response is the number of times that it was relayed recently. A range counts as its fraction of the body, so a download in
+//! many ranges counts once. Recency is measured in relayed bytes instead of seconds, because traffic, not time, evicts a copy from a cache.
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -13,9 +13,11 @@ pub(crate) const SMALL_BYTES: u64 = 16 * 1024;
 /// The number of recent relays of a response after which the next request stores a local copy. A lower value would waste space, because
 /// many responses are requested only twice.
 const HOT_RELAY_COUNT: f64 = 2.0;
-/// A counting period ends after `cache capacity / PERIODS_PER_CAPACITY` bytes have been relayed.
+/// Sets the length of the periods in which relays are counted. A period ends after `cache capacity / PERIODS_PER_CAPACITY` bytes have been
+/// relayed.
 const PERIODS_PER_CAPACITY: u64 = 8;
-/// Maximum number of keys per counting period. Reaching it starts a new period. The two periods' tables then take 1.1 MiB.
+/// Maximum number of keys whose relays are counted in one period. Reaching it starts a new period, which limits the tables of the current
+/// and the previous period to 1.1 MiB together.
 const MAX_KEYS: usize = 28 * 1024;
 
 /// Counts how often each key was recently relayed from another member (its heat). Keys are hashed, and a collision only causes an early
@@ -43,8 +45,8 @@ impl RelayHeat {
         Self { hasher: RandomState::new(), period_bytes, periods: Mutex::default() }
     }
 
-    /// Counts a request, and returns whether the response is popular enough for a local copy. A whole-body request counts immediately, so
-    /// that a burst of clients shares one transfer.
+    /// Counts a request, and returns whether the response is popular enough for a local copy. A request for the whole body (`is_whole`)
+    /// counts immediately, so that a burst of clients shares one transfer. A range counts only when its response arrives.
     pub(crate) fn note_request(&self, key: &str, is_whole: bool) -> bool {
         self.add_relay_count(key, if is_whole { 1.0 } else { 0.0 }, 0) >= HOT_RELAY_COUNT
     }
@@ -56,8 +58,8 @@ impl RelayHeat {
         self.add_relay_count(key, complete_len.map_or(0.0, share), len);
     }
 
-    /// Whether a body of `len` bytes counts as large. Copying a large body evicts many local responses, so only concurrent requests justify
-    /// a copy.
+    /// Whether a body of `len` bytes is so large that only concurrent requests justify a local copy. Copying such a body evicts many other
+    /// responses.
     pub(crate) fn is_large(&self, len: u64) -> bool {
         len > self.period_bytes
     }

@@ -36,9 +36,9 @@ impl HttpCache {
         is_withdrawn
     }
 
-    /// Whether `stale` stays cached when the origin sends an uncacheable response, such as a captive portal page. True for kept
-    /// (eviction-protected) content, unless the request uses the client's credentials and the origin forbids caching (`is_forbidden`),
-    /// which may mean revoked access.
+    /// Whether `stale` stays cached when the origin sends an uncacheable response, such as a captive portal page. Only kept
+    /// (eviction-protected) content stays. Even that is removed if it is private to the client's credentials and the origin now forbids
+    /// caching (`is_forbidden`), because the client may have lost access.
     pub(super) fn should_retain_stale(
         &self,
         request: &ProxyRequest,
@@ -128,8 +128,8 @@ impl HttpCache {
         stale.head.status().as_u16() < 400 && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Whether a file requested by branch name is also kept under its commit's URL. If so, clients must be told when the branch no longer
-    /// has the file, or they would mix files from two commits.
+    /// Whether a file requested by branch name is also kept (protected from eviction) under its commit's URL. If so, the branch's stale
+    /// copy must not be served once the branch has dropped the file, because clients would mix files from two commits.
     fn is_kept_by_commit(&self, request: &ProxyRequest, head: &Stored) -> bool {
         let by_commit = || {
             let located = &request.mirrored.as_ref()?.located;

@@ -31,7 +31,8 @@ pub(crate) struct LookupCandidate {
 }
 
 impl LookupCandidate {
-    /// Whether the request may join `flight`. If this member may have missed a purge, only fetches started after the lookup began are safe.
+    /// Whether the request may share the running fetch `flight`. If this member may have missed a purge, an older fetch could return purged
+    /// content, so only fetches started after the lookup began qualify.
     pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
         self.unsure_until.is_none_or(|until| flight.began >= Some(until))
     }
@@ -56,7 +57,7 @@ impl HttpCache {
         request: &ProxyRequest,
         may_wait: bool,
     ) -> LookupCandidate {
-        // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
+        // Check before the lookup that this member has applied every acknowledged purge, so that the lookup cannot find a purged response.
         let unsure_until = match &self.origins.members {
             Some(members) if !members.is_surely_current() => {
                 let began = Instant::now();
@@ -80,7 +81,7 @@ impl HttpCache {
                 .find_arriving_body(request.key(), |head| request.matches_variant(head))
             {
                 Some(body) if body.has_ended() => {
-                    // Only the last step of storing it is under way.
+                    // The body has fully arrived and is being committed, so wait and then read it from the cache.
                     body.wait_until_stored().await;
                     true
                 }
@@ -88,7 +89,8 @@ impl HttpCache {
                     response = Some(body.into());
                     false
                 }
-                // A store that has ended while the disk was read is in neither place.
+                // Check for a response that was committed during the disk read, because both the lookup and the in-flight table would miss
+                // it.
                 None => response
                     .as_ref()
                     .and_then(CachedResponse::entry)
@@ -114,8 +116,9 @@ impl HttpCache {
             && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Marks `found` stale if a soft purge covers it or the package index that lists it has changed. Clears `found` if the index has
-    /// replaced the file. A mirror's shared body stays fresh, because the URL entry that points to it is revalidated instead.
+    /// Marks `found` stale if a soft purge covers it, or if the package index that lists it has changed. Clears `found` if the index now
+    /// lists a different file. A body that a mirror shares between URLs is never marked stale, because each URL's own entry is revalidated
+    /// instead.
     fn mark_stale_if_outdated(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
         let Some(response) = found else { return };
         let purges = &self.store.soft_purges;

@@ -1,4 +1,4 @@
-//! Requests that go to the origin as the client sent them, and whose response the cache does not see.
+//! Forwards requests to the origin unmodified, without caching their responses.
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;

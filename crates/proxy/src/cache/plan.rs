@@ -66,7 +66,8 @@ impl FetchPlan {
             .range()
             .filter(|_| may_slice())
             .and_then(|range| first_slice_range(range, cache.store.slice_len()));
-        // A 304 would prolong an error, and only confirms the error page.
+        // Do not revalidate a stored error. A 304 would only confirm that the error page is unchanged, yet it would extend the error's
+        // lifetime.
         let is_confirmable = stale.is_some_and(|stale| {
             stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)
         });
@@ -207,19 +208,22 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
         && head.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-cache")
 }
 
-/// Maps the client's `Range` header to the slice of `len` bytes in which its first range starts. Suffix ranges, `bytes=0-` and short ranges
-/// far into a slice are not widened. Returns `None` if the header cannot be parsed.
+/// Returns the `Range` to send to the origin for the client's `Range` header `field`. This is normally the whole slice (of `len` bytes) in
+/// which the client's first range starts. Suffix ranges, `bytes=0-` and short ranges far into a slice are not widened. Returns `None` if
+/// the header cannot be parsed.
 fn first_slice_range(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
     let ranges = field.to_str().ok()?.strip_prefix("bytes=")?;
     let first = ranges.split(',').next()?.trim();
-    // The whole body is better stored whole, and the slice of a suffix is not known without the length.
+    // Do not convert these ranges to a slice. `0-` is the whole body, which is better stored whole. The slice of a suffix range depends on
+    // the body's length, which is unknown.
     if ranges == "0-" || first.starts_with('-') {
         return HeaderValue::try_from(format!("bytes={first}")).ok();
     }
     let (from, to) = first.split_once('-')?;
     let from = from.parse::<u64>().ok()?;
     let start = from / len * len;
-    // A short range would wait for all bytes before it, so its slice is fetched behind it.
+    // Send a short range far into a slice unchanged, so that the client need not wait for the bytes before it. The slice is fetched in the
+    // background.
     let is_short = |to: u64| {
         to.checked_sub(from).is_some_and(|more| more < SHORT_RANGE_BYTES)
             && to - start >= SHORT_RANGE_BYTES

@@ -1,7 +1,8 @@
-//! Requests that a member sends on to the owner of the response, without keeping a copy.
+//! Relays requests to the cluster member that owns the response, usually without storing a local copy.
 //!
-//! A relayed request goes as the client sent it, and waits for no other one: the owner collapses requests and stores slices. So most
-//! responses are stored once in a cluster, and its capacity grows with its members. Small and [hot](crate::cache::heat) responses are copied.
+//! A relayed request is sent unmodified and is not collapsed here, because the owner collapses requests and stores slices. Most responses
+//! are therefore stored only once, so the cluster's capacity grows with its members. Only small and [hot](crate::cache::heat) responses are
+//! copied.
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
@@ -19,7 +20,8 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 
-/// A guard held while a large body is relayed. Dropping it decrements the body's relay count.
+/// A guard held while a large body is relayed. Dropping it decrements the body's relay count, so that only concurrent requests make the
+/// body popular enough for a local copy.
 struct LargeRelay(Arc<HttpCache>, Arc<ProxyRequest>);
 
 impl Drop for LargeRelay {
@@ -29,15 +31,16 @@ impl Drop for LargeRelay {
 }
 
 impl HttpCache {
-    /// Counts a request for a response that is not stored here, and returns whether to relay it.
+    /// Returns whether to relay a cache miss to the key's owner instead of storing a local copy. Also counts the request, because a popular
+    /// response gets a local copy.
     pub(crate) fn should_relay(&self, request: &ProxyRequest) -> bool {
         let range = request.range();
-        // A multipart body could not be resumed if the owner fails.
+        // Do not relay a request for several ranges, because a multipart body cannot be resumed if the owner fails.
         let is_multipart = range.is_some_and(|range| range.as_bytes().contains(&b','));
         self.origins.has_other_owner(request)
             && request.method == Method::GET
             && !is_multipart
-            // The reader of a striped body has decided that already.
+            // For a slice of a striped body, the reader has already decided whether to relay.
             && !request.stripe.is_slice()
             && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))
     }
@@ -79,7 +82,8 @@ impl HttpCache {
                     range.map(|range| range.complete_len()),
                 );
             }
-            // The reader of a striped body copies hot slices itself.
+            // A request for verified bytes cannot fill the cache, so copy a popular response in the background. Skip striped bodies, whose
+            // reader copies popular slices itself.
             if request.needs_verified
                 && !request.stripe.is_slice()
                 && response.stripes.is_none()

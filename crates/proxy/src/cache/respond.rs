@@ -49,14 +49,15 @@ pub(crate) async fn respond(
     let now = now();
     let len = grant.body().len();
     let stripes = stripes_of(cache, request, grant, result);
-    // The origin has judged the conditions of a POST, which must not be sent again.
+    // Evaluate conditions only for `GET` and `HEAD`. The origin has already evaluated the conditions of a `POST`, and a `POST` must not be
+    // sent again.
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
     let answer = if is_read {
         head.answer(&request.client_head(), len.unwrap_or(u64::MAX), now)
     } else {
         Answer::Whole
     };
-    // Another member applies its client's range itself.
+    // Ignore the range if another member only takes the head of a striped body, because that member applies the range itself.
     let for_member = stripes.filter(|_| request.stripe == StripeRole::TakesHead);
     let answer = match answer {
         Answer::Forward | Answer::NotModified => answer,
@@ -84,7 +85,8 @@ pub(crate) async fn respond(
         (Answer::Parts(ranges), Some(len)) => {
             (StatusCode::PARTIAL_CONTENT, Box::pin(to.multipart(ranges, len)).await?)
         }
-        // A range needs the length, which only the origin knows yet. It has ignored the range of the request that caused the response.
+        // A range cannot be served while the body's length is unknown, so let the origin answer. If this request caused the fetch, the
+        // origin has already ignored its range, so send the whole body instead.
         (Answer::Part(_) | Answer::Parts(_) | Answer::Unsatisfiable, None)
             if result.served != Served::Miss =>
         {
@@ -105,7 +107,7 @@ pub(crate) async fn respond(
             (head.status(), ProxyBody::Empty)
         }
         _ => {
-            // The server writes the length of the body.
+            // Remove `Content-Length`, because the HTTP server derives it from the body.
             to.fields.remove(CONTENT_LENGTH);
             (head.status(), to.body(0, len).await?)
         }
@@ -130,7 +132,7 @@ fn stripes_of(
         CachedBody::Striped(stripes) => Some(*stripes),
         CachedBody::Stored(entry) if !request.stripe.is_slice() => {
             let body = cache.striped_body(entry)?;
-            // Another member reads from all, so that a member with a copy of each slice does not send more than its share.
+            // Give another member the layout even if every slice is stored here. It then reads from all members, which spreads the load.
             (request.stripe == StripeRole::TakesHead || !cache.store.has_each_slice(&body)).then(
                 || StripeLayout { is_new: result.served == Served::Miss, ..body.stripe_layout() },
             )
@@ -183,7 +185,8 @@ impl Responder<'_> {
         ranges: Vec<Range<u64>>,
         len: u64,
     ) -> Result<ProxyBody, UnusableResponse> {
-        // Nothing could prove that a new response of the origin continues the earlier ranges.
+        // A multipart body that is still arriving needs a safe validator. Nothing else could prove that a resumed response has the same
+        // version as the earlier parts.
         if matches!(self.grant.body(), CachedBody::Arriving(_))
             && !self.grant.head().has_safe_validator()
         {
@@ -204,7 +207,8 @@ impl Responder<'_> {
         for range in ranges {
             let before = framing.before(&range);
             total += before.len() as u64 + range.end - range.start;
-            // Until the origin has been asked, a missing slice of any part may turn out to be of another version.
+            // Open each part in advance until the origin has confirmed the version, because fetching a missing slice could reveal a new
+            // version.
             let is_opened = parts.is_empty() || self.result.served.is_from_cache();
             let part = match self.stripes {
                 Some(stripes) if parts.is_empty() => self.open_stripes(stripes, range).await?,
@@ -266,7 +270,7 @@ impl Responder<'_> {
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),
-            // To a client that wants all of it, a body that is being filled is one that is not stored yet.
+            // For a client that wants the whole body, report a running download as "not yet stored" rather than as a missing slice.
             SliceSource::Joined if self.request.range().is_none() => {
                 CacheResult::joined(CacheStatus::forwarded(Forward::UriMiss), Reason::NotYetStored)
             }

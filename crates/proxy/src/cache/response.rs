@@ -105,7 +105,7 @@ impl ProxyResponse {
         body: ProxyBody,
         result: CacheResult,
     ) -> Self {
-        // A member stores the origin's own words, and maps them for its clients.
+        // Rewrite `Location` only for clients. Another member stores the origin's value, and rewrites it for its own clients.
         if !request.client.is_member
             && let Some(location) = head.headers_mut().get_mut(LOCATION)
             && let Some(mapped) = request.route.map_location(
@@ -118,7 +118,7 @@ impl ProxyResponse {
             *location = mapped;
         }
         request.own_fields.add_to(head.headers_mut());
-        // After the entries of upstream caches.
+        // Append this node's entry, so that it follows the entries of upstream caches.
         head.headers_mut().append(CACHE_STATUS, result.status.to_value(CACHE_NAME));
         Self { head, body, result }
     }
@@ -127,7 +127,7 @@ impl ProxyResponse {
     pub(crate) fn no_content(request: &ProxyRequest) -> Self {
         let mut head = Response::new(());
         *head.status_mut() = StatusCode::NO_CONTENT;
-        // A member of an earlier version would take it for the origin's response.
+        // Set `no-store`, because a member on an older release would cache this response as if it came from the origin.
         head.headers_mut()
             .insert(http::header::CACHE_CONTROL, http::HeaderValue::from_static("no-store"));
         let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
@@ -153,7 +153,8 @@ impl ProxyResponse {
         result: CacheResult,
     ) -> Self {
         let OriginResponse { mut head, body, times, owner, sums, .. } = response;
-        // With the version of an older origin, the end of the connection would end a body of unknown length, whole or not.
+        // Answer with HTTP/1.1 even if the origin uses HTTP/1.0. There, closing the connection ends a body of unknown length, so the client
+        // could not detect truncation.
         head.version = Version::HTTP_11;
         let body = if request.method == Method::HEAD || body.is_end_stream() {
             ProxyBody::Empty

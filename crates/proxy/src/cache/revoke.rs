@@ -9,12 +9,12 @@ use crate::origin::membership::{ProxyCall, PurgeScope};
 use crate::origin::peers::Peers;
 use crate::records::Revocation;
 
-/// Maximum number of keys scanned per prefix.
+/// Maximum number of keys that are scanned under each prefix when a user's access is revoked.
 const MAX_KEYS: usize = 16 * 1024;
 /// Maximum number of keys purged concurrently.
 const MAX_CONCURRENT_PURGES: usize = 32;
-/// Minimum interval before an access revocation that matched no local response is recorded again. Such a revocation is recorded only
-/// because an offline member or disk may hold matching responses.
+/// Minimum interval between two durable records of the same access revocation, if it matched no local response. Such a revocation is still
+/// recorded because an offline member or disk may hold matching responses.
 const UNMATCHED_REVOKE_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
@@ -49,7 +49,7 @@ impl HttpCache {
     }
 
     /// Removes the responses that `revocation` covers from this node, and returns whether there were any. If so, also records the
-    /// revocation.
+    /// revocation durably. If recording fails, purges the responses' replicas on the other members.
     pub(crate) async fn revoke_here(&self, revocation: &Revocation) -> bool {
         let store = &self.store;
         let mut keys = Vec::new();
@@ -67,7 +67,7 @@ impl HttpCache {
         if !self.record_revocation(revocation).await
             && let Some(members) = &self.origins.members
         {
-            // Only these have replicas.
+            // Purge only the kept keys on the other members, because only kept responses have replicas.
             keys.retain(|key| store.is_kept_anywhere(key));
             let purge = |key: String| async move { members.remove(PurgeScope::Key, &key).await };
             stream::iter(keys).for_each_concurrent(MAX_CONCURRENT_PURGES, purge).await;

@@ -25,8 +25,8 @@ pub(crate) struct HttpCache {
     pub(super) heat: RelayHeat,
     pub(super) checks: StripeChecks,
     pub(crate) range_ledgers: RangeLedgers,
-    /// Permits for extra buffered blocks of integrity-checked range responses, 32 MiB in total. Each response may buffer one block without
-    /// a permit.
+    /// Limits the blocks that range responses buffer while their checksums are recorded. Each response may buffer one block, and needs a
+    /// permit for each further block. The permits add up to 32 MiB.
     pub(super) spare_blocks: Arc<Semaphore>,
     /// Up to 1,024 kept models, images and URLs recently logged as removed by their origin. Prevents repeated warnings.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,

@@ -1,7 +1,8 @@
 //! Checks for the `warm` command that the node could answer a `GET` without its origin, even after a crash.
 //!
 //! The check handles the request as usual, but only consults the cache. It waits for pending writes, looks for every slice and flushes the
-//! disk, but reads and sends no file content. Eviction of the found responses is delayed, so that they outlast the rest of the warming.
+//! disk, but neither reads nor sends file content. It also delays the eviction of the responses that it finds, so that the rest of the
+//! `warm` run does not evict them.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -149,7 +150,7 @@ impl StoredVisit {
         if !request.route.settings.cache {
             return None;
         }
-        // The list of a model may be kept without this file.
+        // Only a file counts as kept, because a model's file list may be kept although the requested file is not.
         let form = request.mirrored.as_ref().map(|mirrored| mirrored.located.resource.form);
         let is_file = !matches!(form, Some(Form::Document(_)));
         let is_kept = is_file && self.mirrors.store.is_kept_anywhere(request.key());
@@ -162,7 +163,7 @@ impl StoredVisit {
         if found.is_some() || request.client.is_member || !bodies.may_ask_holders(request) {
             return found;
         }
-        // A `HEAD` would not show that slices are missing.
+        // Use `GET`, because a `HEAD` would succeed even if slices are missing.
         let held =
             bodies.origins.ask_holders(request, Method::GET, request.forwarded_headers()).await?;
         Some(CheckedResponse::from_headers(&held.head.headers))
@@ -175,7 +176,7 @@ impl StoredVisit {
         let report = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT))
             .await
             .ok_or_log("the owner does not check a response")?;
-        // A member of an earlier version cannot tell, and its own `Cache-Status` has to do.
+        // An owner on an older release cannot run the check. Assume that the response is stored, and rely on that member's `Cache-Status`.
         let Some(CheckReport { stored, caches, is_kept, .. }) = report else {
             return Some(CheckedResponse::default());
         };
@@ -190,7 +191,7 @@ impl StoredVisit {
         let bodies = &self.mirrors.bodies;
         let store = bodies.store.uncounted();
         loop {
-            // Read before the lookup, because a store that ends in between would be in neither place.
+            // Check the in-flight table before the cache. In the other order, both checks would miss a write that finishes between them.
             let mut is_under_way = bodies.in_flight.contains(request.key());
             let is_late = Instant::now() >= self.stores_end;
             if self.mirrors.is_prefetching_for_warm(request) && !is_late {
@@ -199,12 +200,12 @@ impl StoredVisit {
             }
             let found = cache.look_up_in(&store, request, true).await.response;
             if let Some(entry) = found.as_ref().and_then(CachedResponse::entry) {
-                // The members wait for the slices of a striped body themselves.
+                // Wait for a local fill only if the body is not striped. For a striped body, each member waits for its own slices.
                 if let Some(slices) = entry.slices.filter(|_| cache.striped_body(entry).is_none()) {
                     is_under_way |= bodies.fills.find(slices.number).await.is_some();
                 }
                 if store.favor_whole(entry).await || self.is_on_members(request, entry).await {
-                    // It may hold the list of variants.
+                    // Delay the eviction of the request's own key too, because it may hold the list of variants.
                     store.favor(request.key());
                     let etag = parse_header(entry.head.headers(), &ETAG);
                     let needs_origin = found
@@ -242,7 +243,7 @@ impl DryRun for StoredVisit {
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
             self.find(request).await.ok_or(ProxyError::NotStored)?;
-            // The visit may have to read a list to answer.
+            // The mirror may need the content of a name entry or a document, such as a file list. For anything else, a `HEAD` is enough.
             let is_read = request.mirrored.as_ref().is_some_and(|mirrored| {
                 matches!(mirrored.step, MirrorStep::Name)
                     || matches!(mirrored.located.resource.form, Form::Document(_))

@@ -1,5 +1,5 @@
-//! What a `GET` would get now, and why. The lookup and its decision are those of a real request, but no origin is asked and nothing is
-//! counted or changed.
+//! Predicts how a `GET` would be answered now, and why. Uses the same lookup and decision as a real request, but contacts no origin and
+//! changes no counters or stored data.
 pub(crate) mod check;
 mod finding;
 mod owner;
@@ -50,7 +50,8 @@ impl<'a> RequestExplainer<'a> {
         visit::explain(self.mirrors, request, preset).await
     }
 
-    /// Explains one cache request. A member without a local copy would relay the request, so it returns the owning member's prediction.
+    /// Predicts the outcome of a single cache lookup. If this member has no copy and another member owns the key, returns the owner's
+    /// prediction, because a real request would be relayed there.
     async fn explain_step(&self, request: &ProxyRequest) -> RequestFinding {
         let local = self.explain_here(request).await;
         let Some((members, name)) = self
@@ -135,7 +136,8 @@ impl<'a> RequestExplainer<'a> {
         finding.varies_by = varies_by(&found);
         finding.was_evicted =
             stored::was_evicted(&self.bodies.store, request, found.response.as_ref());
-        // A body without a length has a limit of its own, and is only known to have outgrown that.
+        // Bodies of unknown length have a separate limit, and one that exceeds it is recorded as one byte longer. Report that limit in this
+        // case.
         let of_unknown_len = self.bodies.max_object_bytes(request, None);
         if last.as_ref().is_some_and(|last| last.len == Some(of_unknown_len + 1)) {
             finding.max_object = of_unknown_len;
@@ -253,7 +255,7 @@ fn predict_outcome(
     } else {
         Served::Miss
     };
-    // The next response replaces these heads by one that may be fresh.
+    // Do not derive the reason from a head that was invalidated or stored under older settings, because its replacement may be fresh.
     if head.times().validated.is_none() || stored::has_outdated_lifetime(request, head) {
         return (served, Reason::from_forward(why));
     }

@@ -14,7 +14,8 @@ use crate::upstream::{OriginError, no_body};
 
 /// The header name and value with which a member requests a [`RequestFinding`](super::RequestFinding) from another member.
 ///
-/// The method is `OPTIONS`, so that a member without support for this value returns 204. It would forward a `GET` to the origin.
+/// The request uses `OPTIONS`, which a member that does not know the command answers with 204. Such a member would forward a `GET` to the
+/// origin.
 pub const QUESTION: (&str, &str) = ("straightway-command", "explain");
 pub(super) const EXPLAIN: (&str, Duration) = (QUESTION.1, Duration::from_secs(3));
 const MAX_ANSWER_BYTES: usize = 256 * 1024;
@@ -38,7 +39,8 @@ pub(super) async fn ask<T: DeserializeOwned>(
         no_body(),
     ));
     question.headers_mut().insert(QUESTION.0, HeaderValue::from_static(kind));
-    // Connections live on the event loop that opened them, and this is no network thread.
+    // Use a separate connection pool. A connection is tied to the event loop that opened it, and this code runs outside the network
+    // threads.
     let client = origins.client_for(request).another();
     let client = members.authenticate_to(&client, owner, question.headers_mut());
     let answer = async {

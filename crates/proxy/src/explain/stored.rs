@@ -1,4 +1,4 @@
-//! Describes a stored response: its lifetime with the source, and its slices.
+//! Describes a stored response for `explain`: its lifetime, where that lifetime comes from, and how many slices are stored.
 use std::ops::Range;
 
 use http::header::{CACHE_CONTROL, ETAG, LAST_MODIFIED};
@@ -26,7 +26,7 @@ pub(super) fn facts(
     let fields = head.headers();
     let freshness = head.freshness();
     let stated = request.mirrored.as_ref().and_then(|_| parse_header(fields, &LENGTH_HEADER));
-    // A soft purge raises the age, but not that of the head in the cache.
+    // Take the real age from the stored head, because a soft purge inflates the age of the copy that the lookup returns.
     let unpurged = entry.map_or(freshness, |entry| entry.head.freshness());
     StoredFacts {
         status: head.status().as_u16(),
@@ -44,7 +44,7 @@ pub(super) fn facts(
     }
 }
 
-/// Whether the missing response to a request, or its missing slices, were probably evicted.
+/// Whether eviction is the likely reason why the response to `request`, or some of its slices, is missing.
 pub(super) fn was_evicted(
     store: &ResponseStore,
     request: &ProxyRequest,
@@ -82,8 +82,8 @@ pub(super) fn has_outdated_lifetime(request: &ProxyRequest, head: &Stored) -> bo
     anew.freshness().lifetime() != head.freshness().lifetime()
 }
 
-/// Names the directive, header or setting that determines a response's lifetime. A matching setting takes precedence, because the node
-/// writes some settings into the stored headers.
+/// Names the directive, header or route setting that determines a response's lifetime. If a setting and a header give the same lifetime,
+/// names the setting, because the node writes some settings into the stored headers.
 fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
     let settings = &request.route.settings;
     let policy = request.policy();

@@ -20,7 +20,7 @@ use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, set_header};
 
 struct DryVisit {
     mirrors: Arc<MirrorService>,
-    /// The prediction for the last stored name entry (a bodiless response that points to a shared body) that was looked up.
+    /// The prediction for the most recent lookup that found a name entry. A name entry is a bodiless response that points to a shared body.
     name: Mutex<Option<RequestFinding>>,
     /// The prediction for the last cache request that would get no response.
     failure: Mutex<Option<RequestFinding>>,
@@ -67,7 +67,8 @@ impl DryRun for DryVisit {
             if request.directives().only_if_cached && !is_stored && !request.client.is_member {
                 return Err(ProxyError::NotStored);
             }
-            // A substitute reads the lists and names that it asks for.
+            // Return the real content when the mirror is looking for a substitute response, because it has to read these lists and name
+            // entries.
             let is_read = request.directives().max_stale.is_some()
                 && request.mirrored.as_ref().is_some_and(|mirrored| {
                     matches!(mirrored.step, MirrorStep::Name)
@@ -121,7 +122,8 @@ impl DryVisit {
     }
 }
 
-/// Builds the response head that `finding` predicts. If the status is unknown, uses 304, because the mirror then makes no further requests.
+/// Builds the response head that `finding` predicts, for the mirror's dry run. An unknown status becomes 304, because the mirror makes no
+/// further requests after a 304.
 fn expected_head(finding: &RequestFinding) -> Response<()> {
     let last = finding.last.as_ref().filter(|_| finding.served == Served::Bypass);
     let error = last.and_then(|last| last.status).filter(|status| *status >= 400);
@@ -130,7 +132,7 @@ fn expected_head(finding: &RequestFinding) -> Response<()> {
     *head.status_mut() =
         status.and_then(|status| status.try_into().ok()).unwrap_or(StatusCode::NOT_MODIFIED);
     *head.headers_mut() = finding.fields.clone();
-    // Another member tells only these.
+    // Restore the `ETag` and the digest from `stored`, because a prediction from another member carries no headers.
     if let Some(stored) = &finding.stored {
         for (field, value) in [(ETAG, &stored.etag), (DIGEST_HEADER, &stored.digest)] {
             if let Some(value) = value {

@@ -29,13 +29,14 @@ use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// How long slower clients may delay a client that shares an uncached download with them. After this time, the fast client leaves them
-/// behind or tries its own origin request.
+/// How long slower clients may delay a client that shares an uncached download with them. After this time, the fast client stops waiting
+/// for them, or tries an origin request of its own.
 const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a reader that is held up by slower readers waits before it retries switching to its own origin request.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// Reads a range of one version of a response.
+/// Reads a range of a response body for one client. The source may change between the cache, a shared download and the origin, but all
+/// bytes belong to the same version of the body.
 pub(crate) struct DeliveryReader {
     fallback: OriginFallback,
     /// The body in the cache or in flight. `None` if the body is stored in slices, or the reader has switched to the origin.
@@ -52,8 +53,8 @@ pub(crate) struct DeliveryReader {
     /// Whether the reader delivers a whole body that has a digest. The cache and shared transfers check the digest
     /// themselves, so a reader that switches to the origin must hash the body from its start.
     has_digest: bool,
-    /// True if the receiver is a cluster member that was told these bytes are verified. The reader must then not fall back to unhashed
-    /// origin bytes, which the member would store as verified.
+    /// Whether the client is a cluster member that was told that these bytes are verified. If so, the reader must not fall back to origin
+    /// bytes without checking their digest, because the member would store them as verified.
     pub(crate) is_vouched: bool,
 }
 
@@ -68,7 +69,7 @@ enum Source {
         stays: bool,
     },
     /// A download in progress that several readers share. `wait_left` is how long slower readers may still delay this reader. `stays` is
-    /// set if the body was not committed to the cache, and the reader continues from the bytes already written.
+    /// set if the body was not committed to the cache. The reader then continues with the uncommitted bytes on disk.
     Shared {
         body: Arc<SharedBody>,
         reader: SharedReader,
@@ -109,7 +110,7 @@ impl DeliveryReader {
         };
         let slices =
             sliced.map(|sliced| Box::new(SliceReader::new(bodies, request, sliced, &range)));
-        // The head of a sliced body need not stay pinned.
+        // A sliced body is read through `slices`, so drop `body` to unpin the object that stores its headers.
         let cached = slices.is_none().then_some(body);
         Self {
             fallback,
@@ -149,10 +150,10 @@ impl DeliveryReader {
         Self { source: Source::shared(body, reader, 0), ..self }
     }
 
-    /// Starts a checksum of the delivered bytes if one is needed to prove that a new response begins with the same
-    /// bytes. Call it before the client gets its first byte.
+    /// Starts a checksum of the delivered bytes if they are not verified yet, or if the response has no reliable `ETag` or date. After a
+    /// resume, the checksum proves that the new response begins with the same bytes. Call this before the client gets its first byte.
     pub(crate) fn start_checksum(&mut self) {
-        // A validator does not tell whether the bytes that a transfer has not verified yet are right.
+        // Unverified bytes need a checksum even if the response has a validator, because a validator cannot show that they are corrupt.
         if self.has_digest && matches!(self.cached, Some(CachedBody::Arriving(_)))
             || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
         {
@@ -186,7 +187,7 @@ impl DeliveryReader {
             if let Source::Origin(stream) = &mut self.source {
                 return stream.next().await;
             }
-            // Boxed, as are all rare steps, so that each response does not carry their state.
+            // Box the futures of rare steps, so that their state does not enlarge the future of every response.
             let step = match self.step().await {
                 ReadStep::Bytes(last)
                     if self.slices.is_some() && last.len() as u64 == self.progress.remaining() =>
@@ -208,7 +209,7 @@ impl DeliveryReader {
                 }
                 ReadStep::Again => {}
                 ReadStep::End if !self.progress.has_known_end() => break,
-                // The end of a slice.
+                // A slice has ended. Clear the source, so that the next step opens the next slice.
                 ReadStep::End => self.source = Source::None,
                 ReadStep::Lost => Box::pin(self.fall_back_to_origin()).await?,
                 ReadStep::Failed(error) => return Err(error),
@@ -225,7 +226,7 @@ impl DeliveryReader {
                 .ok_or_log("the bytes already sent cannot be read again")
                 .flatten();
         }
-        // The object is unpinned and the shared transfer goes on, however long the origin takes.
+        // Release the old sources first, so that a slow origin neither keeps the object pinned nor holds up a shared transfer.
         self.source = Source::None;
         self.cached = None;
         self.slices = None;
@@ -249,7 +250,7 @@ impl DeliveryReader {
                 ReadStep::Bytes(last)
             }
             Some(DigestCheck::Wrong) => ReadStep::Failed(OriginError::WrongDigest),
-            // The origin's body is hashed instead, and compared with what the client has.
+            // The check did not confirm the delivered bytes. Fall back to the origin, whose body is then hashed and compared with them.
             Some(_) => ReadStep::Lost,
         }
     }
@@ -306,7 +307,7 @@ impl DeliveryReader {
     }
 
     async fn step(&mut self) -> ReadStep {
-        // The caller of such a request has other sources.
+        // A request for verified bytes fails rather than falling back to the origin, because its caller has other sources.
         let gives_up = self.fallback.request.needs_verified;
         match &mut self.source {
             Source::Object { object, .. } if gives_up && object.is_revoked() => ReadStep::Lost,
@@ -358,7 +359,8 @@ impl DeliveryReader {
                     && !gives_up
                     && !std::mem::replace(stays, true)
                 {
-                    // The bytes are intact. If the origin cannot send them, they are worth the wait.
+                    // The disk has stalled, so try the origin. If that fails, keep waiting for the disk, because the stored bytes are
+                    // intact.
                     drop(Box::pin(self.resume(OnOutage::Wait)).await);
                     return ReadStep::Again;
                 }
@@ -370,8 +372,8 @@ impl DeliveryReader {
                         reader.overtake();
                         *wait_left = HOLD_BACK_TIMEOUT;
                     } else {
-                        // The slower readers might never get these bytes again. So this one leaves if the origin repeats them, and
-                        // otherwise keeps their pace.
+                        // Do not overtake the slower readers, because without a safe validator they might be unable to resume. Switch this
+                        // reader to its own origin request if the origin sends the same bytes again. Otherwise keep to their pace.
                         *wait_left = RETRY_DELAY;
                         let resumed = Box::pin(self.resume(OnOutage::GiveUp)).await;
                         if let (Err(OriginError::Replaced), Source::Shared { wait_left, .. }) =

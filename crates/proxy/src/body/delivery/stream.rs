@@ -55,7 +55,7 @@ impl Delivery {
 }
 
 fn read(reader: DeliveryReader) -> impl Stream<Item = Result<Bytes, ProxyError>> + Send {
-    // Boxed, because the state moves with each chunk.
+    // Box the reader, because `try_unfold` moves its state for each chunk.
     stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     })

@@ -1,4 +1,4 @@
-//! The form in which a reader gets the bytes of a stored object.
+//! Chooses how a stored body is read: from in-memory buffers, from the mapped cache file, or as copies.
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -28,7 +28,7 @@ impl BodyWay {
         } else if object.is_framed() {
             Self::Framed
         } else if has_checksum {
-            // A checksum would read the mapping on this thread, which must not wait for the disk.
+            // Computing a checksum of mapped bytes could block this thread on a disk read, so use a copy.
             Self::Copied
         } else {
             Self::Mapped

@@ -1,6 +1,6 @@
 //! Checks a sliced body against its digest: one task hashes the slices in order, off the network threads.
 //!
-//! A copy of verified slices of other members is not hashed.
+//! Slices copied from other members are not hashed again if those members have verified them.
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
@@ -147,8 +147,8 @@ async fn wait_for_slice(
 /// Handles to one slice: the bytes as received from the origin, and the cached object. Either may be absent.
 type Held = (Option<Arc<SharedBody>>, Option<Object>);
 
-/// Returns the handles to slice `index`, or `None` if the caller must keep waiting. Both handles are absent if the download does not hold
-/// the slice.
+/// Looks up slice `index` in the running download. Returns `None` if the slice is still on its way, so the caller must keep waiting.
+/// Otherwise returns the slice's received bytes and its cached object, which are both `None` if the download does not hold the slice.
 #[expect(clippy::option_option, reason = "the outer one ends a wait")]
 fn try_get_slice(
     bodies: &BodyService,
@@ -158,7 +158,7 @@ fn try_get_slice(
 ) -> Option<Option<Held>> {
     if let Some(slice) = state.fetched.get(&index) {
         let is_kept = slice.kept.as_ref().is_some_and(|(bytes, _)| bytes.is_whole());
-        // One that a purge has kept from being stored is still where it was written.
+        // If a purge prevented the slice from being committed, `slice.body` can still read the bytes that were written.
         let body = (is_kept || slice.object.is_none()).then(|| slice.body.clone());
         return slice.is_settled.then(|| Some((body, slice.object.clone())));
     }
@@ -179,7 +179,7 @@ async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> i
     loop {
         match poll_fn(|cx| reader.poll_next(cx)).await {
             Next::Bytes(bytes) => sums.push(bytes),
-            // Only now, because a slice that is not stored may not stay readable.
+            // Wait for the hasher only after reading the whole slice, because an uncommitted slice may not stay readable.
             Next::End => return sums.make_room().await,
             Next::Elsewhere if !stays && reader.stay() => stays = true,
             Next::Elsewhere => return Err(io::Error::other("the slice is no longer readable")),

@@ -13,7 +13,7 @@ use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceFailure;
 
-/// The interval at which the driver checks the download speed, retry delays and revoked pins.
+/// The interval at which the driver checks the download speed, starts due retries, and releases slices whose space the cache needs back.
 const TICK: Duration = Duration::from_millis(50);
 
 struct Driver {
@@ -53,7 +53,7 @@ pub(super) async fn drive(
     if fill.transient.is_some() {
         store.remove_sliced(&fill.body).await;
     } else if driver.has_fetched && store.is_orphan(&fill.body).await {
-        // No request finds the slices that were stored after a purge.
+        // Discard the slices that were stored after the response was purged, because no request can find them.
         store.discard_slices(&fill.body, 0..fill.body.slice_count()).await;
     }
 }
@@ -72,7 +72,8 @@ impl Driver {
         self.watch_speed(state, now);
         let share = self.bodies.fills.prefetch_limit(self.counted);
         for (index, reader) in state.schedule.next_requests(now, share) {
-            // The oldest request knows where the origin redirects to. One with a signature cannot ask for a slice.
+            // Prefer the oldest client request if it is equivalent, because it already knows where the origin redirects to. A reader with a
+            // signed request has no entry in `requesters`, because such a request cannot ask for a slice.
             let requester = state.requesters.get(&reader);
             let oldest = state.requesters.values().next();
             let is_alike = |(other, _): &&(Arc<ProxyRequest>, _)| {
@@ -168,7 +169,7 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.bodies.fills.update_request_count(self.counted, 0);
-        // The task may have ended with its thread.
+        // Unregister the fill here too, because the task is dropped before it finishes if its thread stops.
         self.bodies.fills.fills.lock().retain(|_, fill| !Arc::ptr_eq(fill, &self.fill));
     }
 }

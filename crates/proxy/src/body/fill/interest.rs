@@ -22,7 +22,8 @@ use crate::store::transient::TransientBody;
 const MAX_READ_AHEAD_SLICES: u64 = 32;
 /// Maximum number of downloaded slices that stay pinned in the cache ahead of a reader.
 const MAX_PINNED: u64 = 128;
-/// Limits the read-ahead for a body that is too large to cache to `(capacity - reserved bytes) / TRANSIENT_SPACE_DIVISOR`.
+/// Limits the read-ahead for a transient body, one that is too large to stay in the cache. The limit is the cache's unreserved capacity
+/// divided by this number.
 const TRANSIENT_SPACE_DIVISOR: u64 = 8;
 const MIN_TRANSIENT_WINDOW: u64 = 2;
 /// Maximum number of ranges per body that continue downloading after their clients have disconnected.
@@ -37,7 +38,8 @@ pub(crate) struct FillEnrolment {
     pub(super) outlives_reader: bool,
 }
 
-/// Starts downloading a sliced body from the origin's first response, which contains at least `bytes`.
+/// Starts the shared download of a sliced body for the range `bytes`. `response`, if given, is the origin's first response and contains at
+/// least that range.
 ///
 /// The returned registration retains the first slices until the client has a reader. `transient` is set if the body is only shared among
 /// current readers and then discarded.
@@ -51,7 +53,8 @@ pub(crate) fn begin(
 ) -> FillEnrolment {
     let slices = body.slice_indices(&bytes);
     let is_whole = slices == (0..body.slice_count()) && bytes.end - bytes.start == body.len;
-    // In one step, so that the driver does not request the slice of the response again.
+    // Register the reader and the running response under one lock. Otherwise the driver could request a slice that the response already
+    // brings.
     let mut enrolment = FillEnrolment::register_with(
         bodies,
         request,
@@ -95,9 +98,9 @@ impl FillEnrolment {
         is_whole: bool,
     ) -> Self {
         let is_transient = || {
-            // The owner of a striped response has admitted it for all members.
+            // A body that is spread over the members needs no local admission check, because its owner has admitted it for all of them.
             let is_admitted = body.slices.is_striped && bodies.origins.members.is_some();
-            // The limit falls while a disk is away, which must not erase a kept body.
+            // Never treat a kept body as transient. The size limit drops while a disk is missing, and that must not erase the body.
             !is_admitted
                 && !bodies.store.is_kept(&body.head_key)
                 && (body.len > bodies.max_object_bytes(request, Some(body.len))
@@ -169,7 +172,8 @@ impl Drop for FillEnrolment {
     }
 }
 
-/// Whether the cache has room for the missing slices of `body`. The headers can still be cached after most slices were evicted.
+/// Whether the cache has room for the missing slices of `body`. They may be most of the body, because a response's headers can stay cached
+/// after its slices were evicted.
 fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
     let missing = (0..body.slice_count()).filter(|index| !store.may_hold(&body.slice_key(*index)));
     let bytes = missing.map(|index| body.slice_range(index)).map(|bytes| bytes.end - bytes.start);
@@ -179,15 +183,15 @@ fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &Slice
     }
 }
 
-/// Whether the cache has enough unreserved space to buffer the slices of a body that is shared but not retained. Otherwise each slice would
-/// wait for space.
+/// Whether the cache has enough unreserved space to buffer a transient body, whose slices are stored only until the current readers have
+/// passed them. With less space, each slice would have to wait before it could be written.
 pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
     let needed = transient_pin_count(MIN_TRANSIENT_WINDOW) * store.slice_len();
     !store.has_keeps() || needed <= store.unkept_capacity()
 }
 
-/// Returns how many slices to pin for a body that is shared but not retained: about twice the read-ahead `window`, to allow for slower
-/// readers.
+/// Returns how many slices to pin for a transient body, which is stored only for its current readers. The count is about twice the
+/// read-ahead `window` (in slices), to allow for slower readers.
 fn transient_pin_count(window: u64) -> u64 {
     2 * window + 1
 }

@@ -1,19 +1,20 @@
-//! Large bodies: a head and fixed slices, of which one fill fetches the missing ones for all readers.
+//! Downloads large bodies, which are stored as a head and fixed-size slices. One shared download, the *fill*, fetches the missing slices
+//! for all readers.
 //!
-//! The key of the response leads to its head alone. Each slice is an object with a key of its own and is committed by itself, so what was
-//! fetched outlasts the process. A safe validator ensures that all slices belong to one version.
+//! Only the head is stored under the response's key. Each slice is committed separately under its own key, so a partial download survives a
+//! restart. A safe validator ensures that all slices belong to one version.
 //!
 //! ```text
 //!   reader --> interest --> driver --> request (one for each slice, and the stream) --> body_writer
 //!                              +-----> digest (hashes the slices in order)
 //! ```
 //!
-//! A reader joins the fill only if a slice is missing or unverified. Its *interest* is the range of slices that it has yet to read, and
-//! the interest in a whole body outlives its client. The first response, the *stream*, takes one slice after the other until a range
-//! request has brought its next one.
+//! A reader joins the fill only if a slice is missing or unverified. Its *interest* is the range of slices that it has yet to read. An
+//! interest in a whole body remains after the client disconnects. The origin's first response, the *stream*, supplies consecutive slices
+//! until it reaches one that a range request has already fetched.
 //!
-//! A reader of the whole body withholds its last bytes until the digest is right and its own CRC-32C equals that of the hashed bytes.
-//! The head records until when the checked slices were stored, so a slice that is fetched again counts as unverified.
+//! A reader of the whole body withholds the last bytes until the digest matches, and the delivered bytes have the same CRC-32C as the
+//! hashed bytes. The head records when the newest verified slice was stored, so a slice that is fetched again later counts as unverified.
 mod digest;
 mod driver;
 pub(crate) mod error;

@@ -1,5 +1,5 @@
-//! Opens the slices of a body for one reader. The reader joins the fill only if a slice is missing or unverified, so a
-//! hit needs none.
+//! Opens the slices of a large body for one reader. The reader joins the fill (the shared download) only if a slice is missing or
+//! unverified.
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,10 +31,11 @@ const MAX_PINNED_AHEAD: usize = 8192;
 const PIN_BATCH_SLICES: usize = 128;
 /// Timeout for the origin to confirm that a partly stored body is still current, before the stored slices are sent.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the last bytes of a range wait for the digest check of the whole body. Some clients give up after ten seconds.
+/// Maximum time for which the last bytes of a range are held back while the whole body's digest is checked. It is below ten seconds, after
+/// which some clients give up.
 pub(crate) const RANGE_DIGEST_TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum length of a range that is requested from the origin separately, instead of waiting for its slice to download. A range that ends
-/// within this many bytes of the slice's start always waits.
+/// Maximum length of a range that gets its own origin request, so that the client need not wait for a slice to download. A range still
+/// waits for its slice if the download is within this many bytes of the range's end.
 pub(crate) const SHORT_RANGE_BYTES: u64 = 1 << 20;
 
 /// An open slice.
@@ -119,7 +120,8 @@ impl SliceReader {
             }
             return Ok(SliceSource::Cache);
         };
-        // A signed request cannot ask for a slice, and the origin may send less of its own range than the head would promise.
+        // These requests cannot fetch the missing slices. A signed request could only repeat its original range, and the origin might then
+        // send fewer bytes than the response head promised.
         if self.request.directives().only_if_cached || self.request.is_signed {
             return Err(SliceError::Missing);
         }
@@ -143,7 +145,8 @@ impl SliceReader {
                 )
             });
         let is_far = range.end - self.body.slice_range(first).start > arrived + SHORT_RANGE_BYTES;
-        // The start of a long range of a striped body, which each reader of a herd would get from the origin.
+        // A short range that ends at a slice boundary may be the start of a long range of a striped body. Wait for the slice in that case,
+        // or every concurrent reader would send its own request to the origin.
         let goes_on = self.request.stripe.is_slice()
             && range.end.is_multiple_of(self.body.slices.len)
             && range.end < self.body.len;
@@ -152,7 +155,8 @@ impl SliceReader {
             return Ok(SliceSource::Passed);
         }
         self.enrol();
-        // Once a client has the stored slices, another version could only cut its download. A stream brings the rest of this one.
+        // Confirm the version before sending the stored slices, because discovering a new version later would abort the download. This is
+        // unnecessary while a whole-body response is bringing the rest of the stored version.
         if let Some(index) = unasked.or(unanswered)
             && index > self.rest.start
             && !has_asked
@@ -208,7 +212,7 @@ impl SliceReader {
         if matches!(opened, Ok(Ok(_))) {
             return Ok(());
         }
-        // While the origin is only unavailable, the stored slices are still of use.
+        // The fetch failed or timed out. If the origin is merely unavailable, the stored slices can still be sent.
         if probe.fill.state.lock().schedule.are_ranges_useless() {
             return Err(SliceError::UselessRanges);
         }
@@ -218,7 +222,8 @@ impl SliceReader {
         Ok(())
     }
 
-    /// Returns the store to read slices from. Hit counting is off for internal reads of a striped body, such as prefetches.
+    /// Returns the store to read slices from. Internal reads of a body that is spread over the cluster, such as prefetches, get a handle
+    /// that does not count hits.
     fn store(&self) -> Cow<'_, ResponseStore> {
         match self.request.stripe {
             StripeRole::Slice { is_use: false, .. } => Cow::Owned(self.bodies.store.uncounted()),
@@ -255,7 +260,7 @@ impl SliceReader {
             None if self.enrolment.is_some() => None,
             _ => self.store().open_slice(&self.body, index).await,
         };
-        // A slice that was fetched again since the check is not covered by it.
+        // Check each slice, because the earlier digest check does not cover a slice that has been fetched again since.
         if (self.trusts_head || self.request.needs_verified)
             && !stored.as_ref().is_some_and(|slice| is_slice_verified(&self.body, slice))
         {
@@ -266,7 +271,7 @@ impl SliceReader {
         }
         if self.awaits_digest() {
             let fill = self.enrol().fill.clone();
-            // The verdict is then never far off when the reader has to wait for it.
+            // Stay at most `window` slices ahead of the digest check, so that the wait for its result at the end of the body is short.
             let is_near = |state: &mut FillState| {
                 (!matches!(state.check, DigestCheck::At(at) if at + fill.window < index))
                     .then_some(())
@@ -293,7 +298,7 @@ impl SliceReader {
 
     /// Waits for `fill` to provide slice `index`, for which the reader must be registered.
     async fn fetch(&self, fill: &SliceFill, index: u64) -> Result<OpenSlice, SliceError> {
-        // An earlier failure may have been for another reader, or long ago.
+        // Retry a slice that is already marked as failed, because the failure may be old or specific to another reader.
         let mut outdated = SliceState::Failed;
         for _ in 0..MAX_ATTEMPTS {
             fill.update(|state| {

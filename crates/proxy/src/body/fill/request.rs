@@ -48,7 +48,8 @@ impl SliceJob {
         Self { bodies: bodies.clone(), request: request.clone(), fill: fill.clone() }
     }
 
-    /// Splits a whole-body `response` into slices and stores them in order, until a slice fails or the download schedule ends the stream.
+    /// Splits a whole-body `response` into slices and stores them in order. Stops when a slice fails, or when the schedule assigns no
+    /// further slice to this response.
     pub(super) async fn download_whole(self, response: OriginResponse) {
         let mut stream = OriginStream::for_slices(self.fallback(), response, 0..self.fill.body.len);
         loop {
@@ -89,7 +90,7 @@ impl SliceJob {
         response: Option<OriginResponse>,
     ) -> Result<(), SliceFailure> {
         let bytes = self.fill.body.slice_range(index);
-        // Before the origin is asked, because its response would be useless without it.
+        // Reserve memory before sending the request, because the response cannot be received without that memory.
         let memory = self.reserve_memory(index).await.ok_or(SliceFailure::Unavailable)?;
         let response = match response {
             Some(response) => response,
@@ -143,7 +144,7 @@ impl SliceJob {
             let schedule = &self.fill.state.lock().schedule;
             (schedule.running_requests() - 1, schedule.has_stream())
         };
-        // Without other requests, a 503 is an outage and not the answer to too many.
+        // Treat a 503 as throttling only if other requests are running. Otherwise it indicates an outage.
         if status == StatusCode::TOO_MANY_REQUESTS
             || status == StatusCode::SERVICE_UNAVAILABLE && others > 0
         {
@@ -157,11 +158,12 @@ impl SliceJob {
         }
         let is_gone = match response.verdict(&self.request) {
             _ if status == StatusCode::RANGE_NOT_SATISFIABLE => true,
-            // A body that names share has no other version, so this may be the login page of one reader.
+            // A body that several URLs share has only one version. A 200 with other content may just be one reader's login page, so it does
+            // not show that the body is gone.
             _ if status == StatusCode::OK => bytes.is_some() || !self.request.is_for_shared_body(),
             _ if status.is_success() => true,
             AnswerVerdict::Successor => StatusClass::from_status(status) == StatusClass::Missing,
-            // A refusal may be that of the range, or of one connection too many.
+            // A refusal does not show that the body is gone. The origin may only be rejecting the range, or an extra connection.
             AnswerVerdict::Refusal | AnswerVerdict::Outage(_) | AnswerVerdict::Unrelated => false,
         };
         if !is_gone {
@@ -170,10 +172,11 @@ impl SliceJob {
         if bytes.is_some() {
             self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
         }
-        // At once, because a reader that waits for this answer gives up sooner than a slow disk removes the head.
+        // Notify the readers before removing the stored head, because on a slow disk they would time out during the removal.
         self.fill.update(|state| state.schedule.give_up_ranges());
-        // The origin has another version or sends no slices any more, so only a stream can complete the stored ones.
-        // A kept body gives way only to a whole copy of itself, because its missing slices may be on a disk that returns.
+        // The origin has another version or no longer serves ranges, so give up the stored slices unless a running whole-body response can
+        // complete them. Give up a kept body only if the origin sends the same version whole, because its missing slices may be on a disk
+        // that comes back.
         let is_sent_whole = status == StatusCode::OK
             && bytes.is_some()
             && response.may_update(&self.request, &body.head);
@@ -183,8 +186,9 @@ impl SliceJob {
         Err(SliceFailure::OtherVersion)
     }
 
-    /// Receives slice `index`, which the caller has reserved in the schedule. Returns the stream, positioned after the slice, without
-    /// waiting for the commit.
+    /// Reads slice `index` from `stream` into the cache, without waiting for the commit. The caller must have reserved the slice in the
+    /// schedule. `is_range` is true if `stream` comes from a range request. Returns the stream, positioned after the slice, or `None` on
+    /// failure.
     async fn receive(
         &self,
         index: u64,
@@ -204,7 +208,8 @@ impl SliceJob {
         stream.set_retry_signal(repeat.clone());
         let len = body.len.unwrap_or_default();
         self.fill.update(|state| {
-            // The readers of a stream are right behind it, whereas ranges arrive side by side.
+            // Keep the slice in memory if the digest check or a client will reach it soon. Clients need this only for range requests, which
+            // arrive in parallel. They read a whole-body response as it arrives.
             let is_near = |start: u64| {
                 index.checked_sub(start).is_some_and(|by| by <= MAX_IN_MEMORY_DISTANCE)
             };
@@ -256,7 +261,7 @@ impl SliceJob {
         let store = &self.bodies.store;
         let sliced = &self.fill.body;
         let object = store.uncounted().open_slice(sliced, index).await;
-        // A head is older than its slices, and would be evicted before them unless it is used.
+        // Looking up the head also marks it as used. It is older than its slices, so it would otherwise be evicted first.
         let is_of_use = store.has_head_of(sliced).await && object.is_some();
         self.fill.update(|state| {
             if !is_of_use {
@@ -288,7 +293,7 @@ impl SliceJob {
         let key = body.slice_key(index);
         let bytes = body.slice_range(index);
         let len = bytes.end - bytes.start;
-        // A client that has begun to read a response may finish, so purges before this moment do not count.
+        // Ignore earlier purges, because a client that has begun to read a response is allowed to finish.
         let CollapseRole::Leader(guard) =
             self.bodies.in_flight.join_or_lead(&key, &self.request, None, |_| false)
         else {

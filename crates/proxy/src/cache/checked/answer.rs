@@ -69,7 +69,7 @@ impl HttpCache {
                 return if is_whole {
                     Box::pin(file.verify_then_serve()).await
                 } else {
-                    // Clients do not repeat a request after this status.
+                    // Answer 412, because clients end the download after this status instead of retrying the range.
                     Ok(refusal(&file.request, StatusCode::PRECONDITION_FAILED, WRONG_BYTES_MESSAGE))
                 };
             }
@@ -95,8 +95,8 @@ impl CheckedFile {
         self.may_finish_range(bytes.end == self.len).await.then_some(response)
     }
 
-    /// Serves the whole file after corruption was detected. Reads the file twice: first to verify the digest, then to send each block after
-    /// comparing its checksum with the first read.
+    /// Serves the whole file after corruption was detected, by reading it twice. The first pass verifies the digest and records each
+    /// block's checksum. The second pass sends each block only if its checksum still matches.
     async fn verify_then_serve(&self) -> Result<ProxyResponse, ProxyError> {
         let right = self.compute_verified_sums().await?.into_iter();
         let response = self.read(None).await?;

@@ -73,7 +73,7 @@ impl BlockReader {
         Ok((self.sum.finalize_reset(), std::mem::take(&mut self.pieces)))
     }
 
-    /// Converts an offset in the file to an index into `next`, clamped to its bounds.
+    /// Converts a file offset to an index into `next`, the chunk at the current read position. The index is clamped to `0..=next.len()`.
     fn index_in_chunk(&self, offset: u64, next: &[u8]) -> usize {
         next.len()
             .min(usize::try_from(offset.saturating_sub(self.rest.start)).unwrap_or(usize::MAX))

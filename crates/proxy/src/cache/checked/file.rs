@@ -92,7 +92,8 @@ impl CheckedFile {
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
     }
 
-    /// Whether clients may have received corrupt bytes of this file, because a block checksum or the file's digest did not match.
+    /// Whether clients may have received corrupt bytes of this file, because a block checksum or the file's digest did not match. After a
+    /// digest mismatch, also starts refusing range requests if unverified blocks were sent.
     pub(super) fn may_be_corrupt(&self) -> bool {
         let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
         if was_wrong && self.stage() == LedgerStage::Open {
@@ -111,8 +112,8 @@ impl CheckedFile {
         Err(OriginError::WrongDigest.into())
     }
 
-    /// Restarts the timer during which range requests are refused after corruption, if that timer is running. Call it before aborting a
-    /// response, so that a slow client cannot resume a corrupt download.
+    /// Restarts the period in which range requests for a corrupt file are refused. Does nothing outside such a period. Call it before
+    /// aborting a response, so that even a slow client cannot resume the corrupt download.
     pub(super) async fn renew_range_refusal(mut self) {
         if self.ledger.borrow().is_refusing() {
             let now = Instant::now();
@@ -147,7 +148,8 @@ impl CheckedFile {
         self.abort_if_corrupt().await
     }
 
-    /// Marks the file as having unverified blocks, and sends `list` to the other members. Returns whether a quorum received it.
+    /// Marks the file as having unverified blocks, and sends the block checksums in `list` to the other members. Returns whether a quorum
+    /// received them.
     async fn share_checksums(&self, list: &BlockSums) -> bool {
         self.ledger.send_modify(RangeLedger::mark_sending_unverified);
         for pause_ms in QUORUM_RETRY_DELAYS_MS {
@@ -190,8 +192,8 @@ impl CheckedFile {
         self.cache.range_ledgers.save(self.name, &self.ledger, sums);
     }
 
-    /// Decides whether a range response may finish now. Its bytes must be verified or have recorded checksums. `has_end` is true if the
-    /// range includes the file's last byte.
+    /// Decides whether a range response may finish now. The caller must already have verified the range's bytes or recorded their
+    /// checksums. `has_end` is true if the range includes the file's last byte, without which no client can complete the file.
     pub(super) async fn may_finish_range(&self, has_end: bool) -> bool {
         let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
         let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_end));
@@ -201,7 +203,8 @@ impl CheckedFile {
         if has_end {
             self.save(&BlockSums::default());
         }
-        // The client keeps the end even if this member stops.
+        // Before the file's last byte is first sent, record that on disk and on a quorum. The client keeps the byte even if this member
+        // stops.
         if is_first_end {
             self.cache.range_ledgers.wait_until_written().await;
             return Box::pin(self.consult_quorum()).await && admit();
@@ -216,8 +219,8 @@ impl CheckedFile {
         !needs_quorum || Box::pin(self.consult_quorum()).await
     }
 
-    /// Fetches and merges the [`RangeLedger`] states of a quorum, which together knows of every unverified block sent. Returns `false` if
-    /// no quorum replies.
+    /// Fetches the file's [`RangeLedger`] state from a quorum of members and merges it. This reveals whether any member has sent unverified
+    /// blocks, because each such block is recorded on a quorum. Returns `false` if no quorum replies.
     async fn consult_quorum(&self) -> bool {
         for pause_ms in QUORUM_RETRY_DELAYS_MS {
             let is_repeated = pause_ms > 0;
@@ -233,7 +236,7 @@ impl CheckedFile {
                 self.ledger.send_modify(|ledger| ledger.note_quorum(asked_at));
                 return true;
             }
-            // At the first attempt, they are usually on their way already.
+            // Resend the verified checksums if a member lacks them. Skip this on the first attempt, when they are usually still in transit.
             if is_repeated && answers.iter().any(|(_, news)| self.is_sender_behind(news)) {
                 let right = self.ledger.borrow().verified_sums();
                 self.publish(&right.unwrap_or_default()).await;
@@ -266,8 +269,8 @@ impl CheckedFile {
         self.is_quorum_with(current.map(|(id, _)| *id))
     }
 
-    /// Whether this member has verified the file, but the sender of `news` has yet to check the blocks it served against the result. Those
-    /// blocks could still be corrupt, so the reply does not count towards a quorum.
+    /// Whether this member has verified the file, but the member that replied with `news` still has unverified blocks on record. Those
+    /// blocks could be corrupt, so the reply does not count towards a quorum.
     fn is_sender_behind(&self, news: &LedgerNews) -> bool {
         news.is_open && self.stage() == LedgerStage::Settled
     }
@@ -371,8 +374,8 @@ impl SettlingTask {
         }
     }
 
-    /// Tries to become the one member that verifies the file, and returns whether it has. A second reader would only
-    /// waste work.
+    /// Tries to become the only member that verifies the file, by exchanging a random bid with the others. Returns whether this member won.
+    /// Two winners would only waste work.
     async fn claim(&self) -> bool {
         let claim = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
         self.0.ledger.send_modify(|ledger| ledger.claim = claim);

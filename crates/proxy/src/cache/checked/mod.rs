@@ -1,12 +1,13 @@
-//! Ranges for clients that put a file together and check no digest. No such download completes with a wrong byte.
+//! Serves ranges to clients that assemble a file without checking its digest. Ensures that no such download completes with a corrupt byte.
 //!
-//! Verified slices are sent as any hit is. No other byte leaves before its checksum is in the file's ledger, which the members share and
-//! save. That holds for a request without a range too, because its client may resume it with one. Every
-//! download needs the file's last byte, and that waits until one member has read the whole file with its digest and with the same
-//! checksums. So it does not matter where bytes come from, or whether they are stored. If the last byte has gone out before the first
-//! unverified one, each range waits.
+//! Verified slices are sent like any other hit. An unverified block is sent only after its checksum is in the file's ledger, a record that
+//! the members share and save. This also applies to requests without a range, because the client may resume with one. Every download needs
+//! the file's last byte, so that byte is withheld until one member has verified the whole file against its digest and the recorded
+//! checksums. It therefore does not matter where bytes come from, or whether they are stored. If the last byte was sent before the first
+//! unverified block, every range waits for the verification.
 //!
-//! A member may miss calls. So a checksum has to reach a quorum, and the last byte needs the answers of one.
+//! A member may miss calls. Each checksum must therefore reach a quorum, and a member must consult a quorum before it sends the file's last
+//! byte.
 //!
 //! ```text
 //!   answer --> cache/get.rs, for verified slices only
@@ -15,8 +16,8 @@
 //!                +-----> trickle
 //! ```
 //!
-//! A client repeats only the range that has failed, and keeps the others. So after wrong bytes, all ranges of the file are refused for a
-//! while, with a status that ends the download.
+//! A client retries only the range that failed, and keeps the others. After corruption is detected, all ranges of the file are therefore
+//! refused for a while, with a status that ends the download.
 mod answer;
 mod blocks;
 mod file;

@@ -97,7 +97,7 @@ impl NotedRange {
         if let Some(sums) = &mut self.whole {
             sums.extend(&list.sums);
         }
-        // The last block of a whole read comes only with the right digest.
+        // The last batch of a whole-file read needs no recorded checksums, because it arrives only after the digest has matched.
         if self.whole.is_none() || self.blocks.is_some() {
             self.file.record_checksums(&list).await?;
         }

@@ -1,4 +1,5 @@
-//! Holds back the end of a body until its source has ended well, and keeps the client from timing out meanwhile.
+//! Holds back the end of a body until its source has ended successfully. Meanwhile sends single bytes, so that the client does not time
+//! out.
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ const TRICKLE_INTERVAL: Duration = Duration::from_millis(250);
 /// enough for more than four hours.
 const RESERVE_BYTES: usize = 64 << 10;
 
-/// Pieces of a body, none of which is empty.
+/// A stream that yields a body in batches of chunks. No chunk is empty.
 type Source = BoxStream<'static, Result<Vec<Bytes>, ProxyError>>;
 
 struct Trickle {

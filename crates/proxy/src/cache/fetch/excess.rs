@@ -5,7 +5,8 @@ use crate::shared::sharing::CachedResponse;
 use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
-    /// Returns the reason why a body of `len` bytes is too large to cache, or `None` if it fits.
+    /// Returns why a body of `len` bytes is too large to cache, or `None` if it fits. `may_store` is true if the caching rules allow
+    /// storing the response. `is_left_to_owner` is true if another member stores it, so local free space does not matter.
     pub(super) fn oversize_reason(
         &self,
         len: Option<u64>,
@@ -16,7 +17,7 @@ impl OriginFetch {
         let request = &self.request;
         let limit = bodies.max_object_bytes(request, len);
         if len.map_or(limit == 0, |len| len > limit) {
-            // The owner may be larger, and warns by itself if it is not.
+            // Do not warn if the key's owner stores the body. That member may have a larger cache, and otherwise logs its own warning.
             if let Some(len) = len.filter(|_| may_store && !is_left_to_owner) {
                 bodies.note_too_large(request, len, limit);
             }
@@ -25,7 +26,7 @@ impl OriginFetch {
         if !may_store {
             return None;
         }
-        // A new version takes the space of the old one.
+        // Count only the growth, because the new version frees the space of the old version.
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
         let more = len.unwrap_or(0).saturating_sub(stale.map_or(0, StoredResponse::len));
         if !is_left_to_owner && !bodies.store.admits(request, more, 0) {

@@ -1,7 +1,8 @@
-//! A fetch may be overtaken: while it waits for the origin, an import or the copy of a replica stores a kept response under its key.
+//! Handles a race: while a fetch waits for the origin, an import or replication stores a kept (eviction-protected) response under the same
+//! key.
 //!
-//! That may be the only copy, and the fetch has not seen it. So it must not be removed, nor give way to an error or to a head whose
-//! slices have yet to come.
+//! The kept response may be the only copy, and the fetch has not seen it. The fetch must therefore not remove it, or replace it with an
+//! error or with a head whose slices have not arrived yet.
 use straightway_cache::CacheError;
 use straightway_caching::Stored;
 
@@ -27,7 +28,8 @@ impl OriginFetch {
     }
 
     /// Repeats the cache lookup, in case another task stored a response during this fetch. Returns that response if it can be served, and
-    /// otherwise saves it in `self.stale`. `self.seen` stays unchanged, so that only a complete body can overwrite the newer response.
+    /// otherwise saves it in `self.stale`. `self.seen` still identifies the result of the first lookup, so this fetch may overwrite the
+    /// newer response only with a complete body.
     pub(super) async fn repeat_lookup(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;
@@ -62,7 +64,7 @@ impl OriginFetch {
                 .ok_or_log("the response to be replaced cannot be read")
                 .flatten();
             if turn.is_none() {
-                // As after a purge, the followers look again, and the URL is not blamed.
+                // Treat the race like a purge, so that waiting clients repeat their lookup and the URL is not marked as uncacheable.
                 mark.purge();
                 return Ok(None);
             }

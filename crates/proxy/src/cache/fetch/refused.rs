@@ -1,4 +1,4 @@
-//! Names the reason for a response that a fetch does not store, and notes it for `explain`.
+//! Determines why a fetched response is not stored, and records the reason for the `explain` command.
 use http::HeaderMap;
 use straightway_caching::{Failure, NotStored, ResponseHead, Stored};
 
@@ -47,7 +47,7 @@ impl OriginFetch {
             }
             StoreObstacle::Cache => Reason::CannotStore,
         };
-        // The range went to the origin unchanged only because of the earlier response.
+        // Prefer the reason why the previous response was not stored, because that is why the range went to the origin unchanged.
         let earlier =
             (reason == Reason::Range).then(|| self.refused.or_else(|| self.never_fresh_reason()));
         let reason = earlier.flatten().unwrap_or(reason);
@@ -62,8 +62,8 @@ impl OriginFetch {
         reason
     }
 
-    /// Returns the recorded reason if the previous response for this key was not stored because it was never fresh. A range response would
-    /// hide that reason, because the caching rules reject ranges before they check the lifetime.
+    /// Returns why the previous response for this key was not stored, if the reason is that it was never fresh. A range response cannot
+    /// reveal that reason itself, because the caching rules reject ranges before they check the lifetime.
     fn never_fresh_reason(&self) -> Option<Reason> {
         let last =
             self.cache.bodies.refusals.last(&self.request).filter(|last| !last.is_outdated)?;
@@ -86,7 +86,7 @@ impl OriginFetch {
     /// updated from the 304.
     pub(super) fn record_not_updated(&self, head: &Stored) -> Reason {
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
-        // Without a rule against it, the origin has signed in the connection.
+        // If no caching rule forbids storing the response, the cause must be connection-based authentication.
         let rule = self.request.refusal_of(head).unwrap_or(NotStored::Credentials);
         let reason = Reason::for_refusal(&self.request, rule, &whole);
         self.cache.bodies.refusals.record(&self.request, reason, whole.status, whole.headers, None);

@@ -25,15 +25,17 @@ impl OriginFetch {
             }
         }
         let is_shared = self.guard.is_some() || request.method == Method::HEAD;
-        // A member fetches its head for a slice by itself, because the owner of that slice may be waiting for one from this member.
+        // A slice request goes straight to the origin. Asking the slice's owner could deadlock, because that member may be waiting for a
+        // head from this member.
         let is_for_owner =
             is_shared && self.owner != OwnerRole::Failed && !request.stripe.is_slice();
         let via = if is_for_owner { FirstHop::OwnerOfHead } else { FirstHop::Origin };
         origins.send(request, self.build_request(), via).await
     }
 
-    /// Whether to relay a response from another member without storing a copy. True for imported files that are not protected from
-    /// eviction. They are placed on another member when the owner lacks space, so a local copy would evict other imported files.
+    /// Whether to relay a response from another member without storing a local copy. True for imported files that are not protected from
+    /// eviction. An import puts such a file on another member when the key's owner lacks space, so copying it to the owner would evict
+    /// other imported files.
     fn should_skip_local_copy(&self) -> bool {
         let bodies = &self.cache.bodies;
         let key = self.request.key();
@@ -42,8 +44,8 @@ impl OriginFetch {
             && !self.request.stripe.is_slice()
     }
 
-    /// Whether to try the key's previous owners before the origin. False if this member has a stale response, the last response was
-    /// uncacheable, or the client's cache directives may forbid it.
+    /// Whether to ask the members that previously owned the key for their copy before asking the origin. False if this member has a stale
+    /// response, the last response was uncacheable, or the client's cache directives may rule out a cached copy.
     fn may_ask_previous_owners(&self) -> bool {
         let request = &self.request;
         let has_directive =

@@ -1,4 +1,4 @@
-//! Stores a response as a head, and begins the fill of its slices.
+//! Stores a large response in slices: writes its head, then starts the shared download of the slices.
 use http::Method;
 use http::StatusCode;
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH};
@@ -33,7 +33,7 @@ impl OriginFetch {
         let request = &self.request;
         let store = &self.cache.store;
         let (part, Some(len)) = response.range_and_total_len() else { return false };
-        // A slice that is fetched later could be of another version.
+        // Slicing needs a safe validator, or a slice that is fetched later could belong to another version.
         if !head.has_safe_validator() {
             return false;
         }
@@ -50,11 +50,12 @@ impl OriginFetch {
             && head.status() == StatusCode::OK
             && head.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes")
             && parse_header(head.headers(), &CONTENT_LENGTH) == Some(len)
-            // An origin that has ignored a range would ignore the others.
+            // If the origin answered a range request with the whole body, it would ignore slice requests too.
             && request.range().is_none()
             && !request.may_expire()
             && !self.cache.bodies.hints.has(request.key(), UrlHint::KeepRange)
-            // A head takes the place of the stale response at once, and a whole body only when it is complete.
+            // Preserve a stale copy that could serve in an outage. A sliced response replaces it at once, whereas a whole body replaces it
+            // only when complete.
             && (is_too_long || !self.has_copy_for_outage())
     }
 
@@ -71,7 +72,8 @@ impl OriginFetch {
         is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
 
-    /// Stores the head and starts downloading the slices. Returns the response as `Err` if the cache cannot accept it now.
+    /// Stores the response's head and starts downloading its slices. If `excess` is set, the body is too large to cache, so the slices last
+    /// only for the current readers. Returns the response as `Err` if the cache cannot accept it now.
     pub(super) async fn store_sliced(
         &mut self,
         head: Stored,
@@ -121,7 +123,7 @@ impl OriginFetch {
         } else {
             (None, Some(response))
         };
-        // In this order, so that the followers find the fill.
+        // Start the fill before publishing the result, so that the waiting clients find the fill.
         let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first, transient);
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {

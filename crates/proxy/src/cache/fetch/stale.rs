@@ -10,7 +10,8 @@ impl OriginFetch {
     /// stale response first.
     pub(super) async fn replace_stale(&mut self, own_key: &str) {
         let stale = self.stale.take();
-        // A response that was only offered for further codings is still right for its own clients.
+        // Spare a response that was only being revalidated for a different `Accept-Encoding`, because it is still valid for its original
+        // clients.
         let is_replaced = |stale: &&CachedResponse| stale.head.times().validated.is_some();
         if let Some(entry) = stale.as_ref().filter(is_replaced).and_then(CachedResponse::entry)
             && entry.object.meta().key != own_key
@@ -21,7 +22,8 @@ impl OriginFetch {
     }
 
     /// Removes the stale response if the origin has superseded it with a response that is not being stored. Kept (eviction-protected)
-    /// content is usually spared. `is_forbidden` is true if a caching rule forbids storing the new response.
+    /// content survives a non-error response, unless the client may have lost access. `is_forbidden` is true if a caching rule forbids
+    /// storing the new response.
     pub(super) async fn remove_stale(&mut self, status: StatusCode, is_forbidden: bool) {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
         let stays = |stale: &CachedResponse| {

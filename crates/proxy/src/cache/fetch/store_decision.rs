@@ -28,7 +28,7 @@ pub(super) enum StoreDecision<Head> {
 pub(super) struct StoreFacts {
     /// The length of the whole body in bytes, if the response states it.
     pub(super) len: Option<u64>,
-    /// Why the body is too large to keep. `None` if it fits.
+    /// Why the body is too large to cache. `None` if it fits.
     pub(super) excess: Option<Reason>,
     is_success: bool,
     /// Whether the response states which range of the body it carries.
@@ -43,7 +43,7 @@ pub(super) struct StoreFacts {
     asked_for_slice: bool,
     /// Whether the node changed or removed the client's `Range` in the origin request.
     changed_range: bool,
-    /// Whether clients may share the transfer of a whole body that is too large to keep.
+    /// Whether clients may share the transfer of a whole body that is too large to cache.
     may_share_excess: bool,
     /// Whether a mirror made the request.
     is_mirror_step: bool,
@@ -57,7 +57,7 @@ impl StoreFacts {
         match storable {
             Ok(head) if self.can_slice => StoreDecision::Sliced(head),
             Ok(_) if self.is_left_to_owner && fits => StoreDecision::Pass(StoreObstacle::Owner),
-            // Without a length, the client's range cannot be cut from the body.
+            // The client asked for a range, which cannot be served from a body of unknown length.
             Ok(_) if is_whole && self.len.is_none() && self.is_success && self.changed_range => {
                 StoreDecision::Pass(StoreObstacle::Range)
             }
@@ -65,7 +65,7 @@ impl StoreFacts {
                 StoreDecision::Whole(head)
             }
             Ok(_) if self.is_storable_part && fits => StoreDecision::Pass(StoreObstacle::Range),
-            // Without a safe validator, ranges can only be cut from a whole body.
+            // A slice cannot be stored without a safe validator, so fetch the whole body and serve ranges from that.
             Err(NotStored::Part) if self.has_range && fits && self.asked_for_slice => {
                 StoreDecision::RepeatWithoutRange
             }
@@ -78,7 +78,7 @@ impl StoreFacts {
                 let rule = refused.err().filter(|rule| *rule != NotStored::Part);
                 let length = StoreObstacle::Length(self.excess.unwrap_or(Reason::TooLarge));
                 let obstacle = rule.map_or(length, StoreObstacle::Rule);
-                // A mirror can store the next response, unless it is as long.
+                // Leave request collapsing on for a mirror, because its next response may be cacheable unless the body is too large.
                 if fits && self.is_mirror_step {
                     StoreDecision::Pass(obstacle)
                 } else {
@@ -90,8 +90,8 @@ impl StoreFacts {
 }
 
 impl OriginFetch {
-    /// Collects the facts about a response. Call it only once, because it asks the store to admit the body.
-    /// `storable` is `None` if the caching rules forbid storing the response.
+    /// Collects the inputs for deciding how to store `response`. Call it only once per response, because it runs the cache's admission
+    /// check. `storable` is `None` if the caching rules forbid storing the response.
     pub(super) fn store_facts(
         &self,
         storable: Option<&Storable>,
@@ -100,19 +100,20 @@ impl OriginFetch {
         let request = &self.request;
         let status = response.head.status;
         let (part, len) = response.range_and_total_len();
-        // A copy of a personal response would outlast a refusal that only the owner has seen.
+        // Only the key's owner stores a response that is private to one user. A local copy would survive when the origin denies that user
+        // access, because only the owner sees the denial.
         let is_left_to_owner = self.owner == OwnerRole::Relays
             && status.is_success()
             && len.is_none_or(|len| len > SMALL_BYTES)
             || response.owner.is_some() && request.is_personal();
-        // The owner of a striped response has admitted it for all members.
+        // A slice of a striped body needs no local size check, because the response's owner has admitted the body for all members.
         let is_admitted = request.stripe.is_slice() && part.is_some();
         let excess = if is_admitted {
             None
         } else {
             self.oversize_reason(len, storable.is_some(), is_left_to_owner)
         };
-        // A larger owner may store it, and the next request must then go there again.
+        // Ignore the local size limit if the owner can store the body, because later requests must still be relayed to the owner.
         let excess = excess.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
         let can_slice = !is_left_to_owner
             && storable.is_some_and(|(Storable::Whole(head) | Storable::Part(head, _))| {

@@ -29,10 +29,11 @@ use crate::upstream::OriginError;
 
 /// A body is striped (spread across members) only if it is longer than this many slices. A shorter body is not worth the extra requests.
 const MAX_UNSTRIPED_SLICES: u64 = 4;
-/// The number of test ranges that must return the same version before a body is striped. Each uses its own connection,
-/// so they may reach several servers.
+/// The number of test range requests that are sent before a body is spread across members. All must return the same version. Each uses its
+/// own connection, so that they can reach different servers of the origin.
 const RANGE_PROBE_COUNT: u64 = 3;
-/// How long the first response is left unread while the test ranges are requested.
+/// Timeout for the range requests that test the origin before a body is spread across members. The origin's first response stays unread in
+/// the meantime.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl OriginFetch {
@@ -130,8 +131,9 @@ impl OriginFetch {
         .then_some(StripeLayout { len, slice_len, is_new: true })
     }
 
-    /// Stripes a body across members, storing only its head here. Returns `None` if the members lack space or the origin fails the test
-    /// ranges. The caller must then read the body itself.
+    /// Spreads a body's slices across the members, and stores only its head here. `status` and `fields` are the status and headers of the
+    /// origin's response. Returns `None` if the members lack space or the origin fails the test range requests. The caller must then read
+    /// the body itself.
     pub(super) async fn stripe(
         &mut self,
         head: Stored,
@@ -183,7 +185,8 @@ impl OriginFetch {
             times.received,
         );
         let fields = response.head.headers;
-        // Without the lead, it might replace a head that a request for a slice has just stored.
+        // Store the head only if this fetch is the leader for its key. Any other fetch might overwrite a head that a slice request has just
+        // stored.
         let entry = match storable {
             Ok(Storable::Whole(head))
                 if self.guard.is_some() && self.owner != OwnerRole::Relays =>

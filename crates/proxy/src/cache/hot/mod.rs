@@ -54,7 +54,7 @@ thread_local! {
 /// A response served from the current thread's table of recently used responses.
 #[derive(Debug)]
 pub struct HotHit {
-    /// 200, 206 or 304.
+    /// The response status: 200, 206 or 304.
     pub status: StatusCode,
     /// The response headers.
     pub fields: HeaderMap,
@@ -131,13 +131,14 @@ impl HttpCache {
         let host = headers.get(HOST)?;
         let target = uri.path_and_query()?.as_str();
         HOT.with_borrow_mut(|table| {
-            // Before all other checks, because every request for an object of the node comes this far.
+            // Search the table before any other check, because requests for uploaded objects also get here and should leave quickly.
             let fits = |hot: &Hot| hot.is_for(host, target, headers, is_https);
             let table = table.as_mut()?;
             let hash = url_hash(host.as_bytes(), target);
             let hot = table.find(hash, fits)?;
             let kind = RequestKind::classify(method, uri, headers)?;
-            // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
+            // Check before opening the object that this member has applied every acknowledged purge, so that a purged response is never
+            // served.
             let is_current = self.origins.members.as_ref().is_none_or(Peers::is_surely_current);
             let now = now();
             if !is_current
@@ -153,7 +154,8 @@ impl HttpCache {
     }
 }
 
-/// Adds a fresh response to this thread's hot table, where [`HttpCache::find_hot`] finds it.
+/// Adds the fresh response in `grant` to this thread's table, where [`HttpCache::find_hot`] finds it. Skips responses that the table cannot
+/// serve, such as sliced or client-specific ones. `variants` is the key's list of `Vary` variants, if any.
 pub(crate) fn insert_response(
     cache: &HttpCache,
     request: &ProxyRequest,
@@ -174,14 +176,15 @@ pub(crate) fn insert_response(
     let target = request.original.path_and_query.as_str();
     let varied =
         if head.varies() { collect_vary_values(head, &request.headers) } else { Box::default() };
-    // With several `Vary` fields, a newer variant may fit another request better.
+    // Skip a key whose variants have different `Vary` headers, because a newer variant might be the better match for another request.
     let is_the_only_fit = variants.is_none_or(|(variants, _)| variants.sets.len() == 1);
     let is_personal = varied.iter().any(|(name, _)| name == FORWARDED || name == "x-forwarded-for")
         || head.headers().keys().any(|name| name == SET_COOKIE || name == LOCATION);
     let values: usize =
         varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
     let request_text = host.len() + target.len() + values;
-    // Read before the rules, because a purge may have come since the lookup.
+    // A soft purge may have happened since the lookup. Read the counter before checking for one, so that any later purge invalidates the
+    // entry.
     let soft_purges = cache.store.soft_purges.update_count();
     if !is_the_only_fit
         || cache.store.soft_purges.stale_copy_if_purged(request.key(), head, || None).is_some()
@@ -209,7 +212,7 @@ pub(crate) fn insert_response(
         fields: HeaderMap::new(),
         valid_ms: 0..0,
     };
-    // The map of the fields to send doubles when `Age` is added.
+    // Count the headers twice, because their map doubles its capacity when `Age` is added.
     let field_bytes = (2 * head.headers().len() + 2) * FIELD_BYTES;
     let bytes = size_of::<Hot>() + field_bytes + request_text + weight_of(head, object);
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -225,11 +228,11 @@ pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
     HotTable::new((ALL_THREADS_BYTES / cache.origins.thread_count()).max(MIN_THREAD_BYTES))
 }
 
-/// Returns the interval (Unix milliseconds) in which `Age` and `Cache-Status` stay unchanged, and the hit's `Cache-Status` value. `None` if
-/// the response is stale.
+/// Returns the `Cache-Status` value for a hit at `now`, preceded by the interval (Unix milliseconds) in which that value and `Age` stay
+/// correct. Returns `None` if the response is stale.
 pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, HeaderValue)> {
     let freshness = Some(head.freshness()).filter(|freshness| freshness.is_fresh(now))?;
-    // At a whole second of its age, a response has a second more to live than a moment later.
+    // When the age is exactly a whole second, the rounded TTL drops one millisecond later, so the value is valid only that long.
     let left_ms = match freshness.age(now).subsec_millis() {
         0 => 1,
         over => 1000 - u64::from(over),
@@ -268,7 +271,7 @@ fn collect_vary_values(
     request: &HeaderMap,
 ) -> Box<[(HeaderName, Option<HeaderValue>)]> {
     let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
-    // Copies, because the originals are slices of the connection's read buffer.
+    // Copy the values, because the originals would keep the connection's read buffer alive.
     let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
     names
         .filter_map(|name| HeaderName::from_bytes(name).ok())
@@ -280,7 +283,8 @@ impl RequestKind {
     /// Classifies a request. Returns `None` if the request needs a full cache lookup, for example because it has duplicate headers or comes
     /// from another member.
     fn classify(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
-        // A host in the target goes before the field, and only the first line of a field is compared.
+        // The table compares only `Host` and the first line of each header. So reject duplicate headers, and a target with its own host,
+        // which overrides `Host`.
         if !matches!(*method, Method::GET | Method::HEAD)
             || uri.authority().is_some()
             || headers.len() != headers.keys_len()
@@ -293,7 +297,7 @@ impl RequestKind {
                 |option: &str| headers[name].as_bytes().eq_ignore_ascii_case(option.as_bytes());
             match name.as_str() {
                 "straightway-member" | "transfer-encoding" | "upgrade" => return None,
-                // It can name any other field, which then does not count.
+                // `Connection` can mark any other header as hop-by-hop, and that header would then have to be ignored.
                 "connection" if !is("keep-alive") && !is("close") => return None,
                 "cache-control" => kind = Self::WithDirectives,
                 "if-match"
@@ -392,7 +396,7 @@ impl Hot {
         }
         let Some((valid_ms, status)) = status_at(&self.head, now) else { return false };
         self.fields = self.head.headers_at(now);
-        // hyper writes the length of the body.
+        // Remove `Content-Length`, because hyper derives it from the body.
         self.fields.remove(CONTENT_LENGTH);
         self.fields.append(CACHE_STATUS, status);
         self.valid_ms = valid_ms;
@@ -404,7 +408,7 @@ impl Hot {
 fn weight_of(head: &Stored, object: &Object) -> usize {
     let fixed = size_of::<Stored>() + METADATA_BYTES;
     let texts = object.attributes().len() + object.meta().key.len();
-    // The description lists the parts, with at most 64 bytes for each MiB.
+    // The metadata lists the body's extents, which takes at most 64 bytes per MiB of body.
     let parts = usize::try_from(object.len() >> 14).unwrap_or(usize::MAX / 2);
     fixed + head.headers().capacity() * FIELD_BYTES + texts + parts
 }

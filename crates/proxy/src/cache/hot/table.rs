@@ -2,11 +2,11 @@
 
 /// The table's associativity: each hash maps to a set of this many slots.
 const WAYS: usize = 8;
-/// The table allocates about `max_bytes / BYTES_FOR_SLOT` slots. Values are several times larger, so the byte limit is usually reached
-/// before a set fills up.
+/// The table has about one slot for this many bytes of its memory limit. A typical value is several times larger, so the table usually runs
+/// out of bytes before it runs out of slots.
 const BYTES_FOR_SLOT: usize = 1024;
-/// A full table accepts only one in this many insertions. Popular values soon get another chance, while a scan rarely pays for building a
-/// value.
+/// A full table accepts only one in this many insertions. A popular value is offered often, so it soon gets in. A scan of values that are
+/// used only once mostly avoids the cost of building them.
 const ADMIT_EVERY: usize = 8;
 
 /// A set-associative cache with a byte limit. The hash need not be keyed, because colliding values only evict each other.

@@ -1,4 +1,4 @@
-//! The requests that members send each other about a striped body, and their handlers.
+//! The requests that cluster members send each other about a striped body (one whose slices are spread across members), and their handlers.
 use std::pin::pin;
 use std::time::Duration;
 
@@ -41,8 +41,8 @@ const WARM_TIMEOUT: Duration = Duration::from_secs(20);
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a member's reply. Large enough to describe a body with the maximum number of slices.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
-/// Maximum number of slice checksums per reply, since each may need a disk read. Slices stored in the same millisecond as the last slice
-/// are also included.
+/// Maximum number of slice checksums per reply, since each may need a disk read. A reply covers all slices stored up to some millisecond,
+/// so it exceeds this number if several slices share that timestamp.
 pub(super) const SUMS_PER_CALL: usize = 64;
 
 /// A member's JSON reply about the slices that it stores of a striped body.
@@ -63,22 +63,22 @@ pub(super) struct CallAnswer {
     pub(super) member: Option<u64>,
 }
 
-/// A member's priority for hashing a body. Of the members that check it at the same time, the one with the highest rank
-/// hashes it.
+/// Decides which member hashes a body when several members want to verify it at the same time. The highest rank wins, and the fields are
+/// compared in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct CheckRank {
     has_begun: bool,
     /// The number of slices that the member stores. The member with the most slices is preferred, because it need not transfer them for
     /// hashing.
     slices: u64,
-    /// The random number in the keys of the member's slices, which breaks ties.
+    /// The random ID that the member uses in the cache keys of this body's slices. It breaks ties.
     number: u64,
 }
 
 /// The checksums of a member's unverified slices that were stored up to `until_ms`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct UnverifiedSlices {
-    /// The random number in the keys of the slices.
+    /// The random ID that the member uses in the cache keys of this body's slices.
     pub(super) number: u64,
     pub(super) until_ms: u64,
     /// The index and the checksum of each slice.
@@ -95,8 +95,8 @@ impl HttpCache {
             .then(|| entry.sliced_body().filter(|_| self.origins.members.is_some()))?
     }
 
-    /// Asks all members which slices they store, and returns the union. For a `warm` request, members also flush those slices and evict
-    /// them last.
+    /// Asks all members which slices of the body they store, and returns the union. If `request` comes from the `warm` command, the members
+    /// also flush those slices to disk and evict them last.
     pub(crate) async fn query_held_slices(
         &self,
         request: &ProxyRequest,
@@ -110,8 +110,8 @@ impl HttpCache {
         all
     }
 
-    /// Calls the members that `is_chosen` accepts, and returns the answers that arrive. `is_chosen` gets `None` for
-    /// this member.
+    /// Sends the control request `role` to the members whose ID `is_chosen` accepts, and returns the answers that arrive in time.
+    /// `is_chosen` gets `None` for this member.
     pub(super) async fn call_members(
         &self,
         request: &ProxyRequest,
@@ -121,14 +121,15 @@ impl HttpCache {
     ) -> Vec<CallAnswer> {
         let mut fields = slice_request_headers(request, head);
         fields.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
-        // A member of an earlier version takes an unknown call for a request of the body.
+        // Ask for only one byte, because a member on an older release treats an unknown call as a request for the body.
         fields.insert(RANGE, range_field(&(0..1)));
         let mut call = request.subrequest(Method::GET, fields);
         call.stripe = role;
         let call = &call;
         let origins = &self.origins;
         let Some(members) = &origins.members else { return Vec::new() };
-        // Connections live on the event loop that has opened them, and this may be no network thread.
+        // Use a separate connection pool. A connection is tied to the event loop that opened it, and this code may run outside the network
+        // threads.
         let client = &origins.client_for(call).another();
         let is_slow = call.is_warming() || role == StripeRole::Checksums;
         let limit = if is_slow { WARM_TIMEOUT } else { CALL_TIMEOUT };
@@ -212,7 +213,7 @@ impl HttpCache {
             }
             _ if !body.slices.is_striped => {}
             StripeRole::WrongDigest => store.remove_corrupt(&body).await,
-            // The missing slices of a kept body may be on a member that returns.
+            // Do not remove a kept body, because its missing slices may be on a member that comes back.
             StripeRole::Outdated if !store.is_kept(call.key()) => store.remove_sliced(&body).await,
             _ => {}
         }
@@ -243,8 +244,8 @@ impl HttpCache {
         Ok(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
     }
 
-    /// Returns this member's priority for hashing the body. `None` unless `call` asks for checksums and a local digest check is running.
-    /// Also wakes that check if it is sleeping, because the calling member may wait for its result.
+    /// Returns this member's rank, which decides which of several members hashes the body. Returns `None` unless `call` asks for checksums
+    /// and a local digest check is running. Also wakes that check if it is paused, because the calling member may wait for its result.
     fn digest_check_rank(
         &self,
         call: &ProxyRequest,
@@ -267,7 +268,7 @@ impl HttpCache {
         body: &SlicedBody,
         until_ms: u64,
     ) -> Result<UnverifiedSlices, StoreError> {
-        // A slice gets its time before it is committed, so an older one may still appear.
+        // Wait for pending commits. A slice is timestamped before it is committed, so a slice older than `until_ms` could still appear.
         timeout(STORE_TIMEOUT, self.wait_for_slices(body, false))
             .await
             .map_err(|_| CacheError::Stalled)?;

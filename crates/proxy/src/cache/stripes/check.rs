@@ -1,10 +1,11 @@
-//! Verifies a striped body whenever it has become complete, and has each member store the verdict on its slices.
+//! Checks the digest of a striped body (one spread across members) once all its slices are stored, and has each member mark its slices as
+//! verified.
 //!
-//! Hashing the whole body yields the right checksum of each slice. The members then report the checksums of their unverified slices.
-//! So the verdict also holds for copies that were not hashed, but a slice that the origin has sent since then has the body hashed again.
+//! Hashing the whole body yields the correct checksum of each slice. The members then report the checksums of their unverified slices for
+//! comparison, which also verifies copies that were not hashed. If the origin has sent a slice since then, the body is hashed again.
 //!
-//! A reader that has had a slice stored asks for a check. Other readers do so now and then, because a member may have returned with
-//! unverified slices, or may have stopped during its check. If several members check a body, one hashes it and the others wait.
+//! A reader requests a check if it caused a slice to be stored. Other readers request one occasionally, because a member may have come back
+//! with unverified slices, or may have stopped during its check. If several members check a body, one hashes it and the others wait.
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,12 +34,12 @@ use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
 use crate::upstream::OriginError;
 
-/// The delays in seconds between polls of the members while a body is incomplete. Its last slices may still be arriving after a reader has
-/// finished.
+/// The delays in seconds between queries that ask the members whether all slices of a body are stored. The query is repeated because the
+/// last slices may still be arriving after a reader has finished.
 const POLL_DELAYS_SECS: [u64; 5] = [1, 2, 4, 8, 16];
-/// The cooldown after a digest check found the body incomplete. During the cooldown, reading stored slices starts no new check.
+/// After a digest check finds slices missing, reads of already stored slices start no new check for this long.
 const INCOMPLETE_COOLDOWN: Duration = Duration::from_secs(1);
-/// The cooldown after the digest check of a complete body. During the cooldown, reading stored slices starts no new check.
+/// After the digest check of a complete body, reads of already stored slices start no new check for this long.
 const COMPLETE_COOLDOWN: Duration = Duration::from_mins(1);
 /// The initial interval for polling whether another member has finished verifying the body.
 const PEER_CHECK_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -79,7 +80,8 @@ struct CheckTask {
 }
 
 impl ReaderCheck {
-    /// Registers a reader with the body's digest check. Returns `None` if the body has no expected digest.
+    /// Registers a reader with the body's digest check. `is_whole` is true if the reader reads the whole body, and so can hash it on the
+    /// way. Returns `None` if the body has no expected digest.
     pub(super) fn new(source: &Arc<StripeSource>, range: &Range<u64>) -> Option<Self> {
         let is_whole = *range == (0..source.stripes.len);
         let sums = Some(BodySums::background_hasher(source)?).filter(|_| is_whole);
@@ -160,10 +162,11 @@ impl ReaderCheck {
             || self.source.has_fetched.load(Relaxed)
             || progress.borrow().expects_verdict();
         self.progress.send_modify(|state| state.seam.note_range(self.start));
-        // The missing slice may have arrived since the last survey.
+        // Wake a paused check, because the missing slice may have arrived since the check last queried the members.
         self.progress.send_if_modified(CheckProgress::end_pause);
         drop(self);
-        // A client that puts the body together from ranges must not get the last of them, if they are wrong together.
+        // A client may assemble the body from ranges. Hold back a range that may complete the body, so that it fails if the digest is
+        // wrong.
         if may_complete {
             let asked = progress.borrow().asked;
             let verdict = progress.wait_for(|state| state.answered >= asked || !state.is_running);
@@ -188,7 +191,7 @@ impl Drop for ReaderCheck {
             if self.demands_check || is_due && !state.is_left_to_whole_reader() {
                 state.asked += 1;
                 begins = !std::mem::replace(&mut state.is_running, true);
-                // Any member may have fetched a slice since the last check.
+                // Discard the checksums of an earlier check, because any member may have fetched a slice since then.
                 state.right_sums.take_if(|_| begins && !self.has_hashed);
             }
         });
@@ -271,7 +274,7 @@ impl CheckTask {
         let source = self.source.clone();
         let mut changes = self.progress.subscribe();
         let OriginFallback { request, head, .. } = &source.fallback;
-        // Set while a new slice has not been checked.
+        // `pauses` holds the remaining poll delays. It is set while a new slice has not been checked.
         let mut pauses = None;
         let mut asked = 0;
         while self.is_running {
@@ -310,7 +313,8 @@ impl CheckTask {
         let mut is_unhashed = false;
         self.progress.send_modify(|state| {
             is_unhashed = std::mem::take(&mut state.has_unhashed_slice);
-            // An origin can forge a checksum, and no later download hashes a verified slice.
+            // Hash the body again if the origin has sent a new slice. An origin could forge a matching CRC, and a slice that is marked as
+            // verified is never hashed again.
             state.right_sums.take_if(|_| is_unhashed);
             if is_unhashed {
                 state.stage = CheckStage::Waiting;
@@ -320,7 +324,7 @@ impl CheckTask {
             &*self.source;
         for round in 0..=stripes.len / stripes.slice_len / SUMS_PER_CALL as u64 {
             let (answers, reported) = self.checksums_in_turn().await?;
-            // A member of an earlier version reports no checksums.
+            // Hash the body anyway if some slices were not reported, because members on an older release report no checksums.
             if round == 0 && is_unhashed && !reported.is_whole() {
                 self.hash().await.ok_or_log("a striped body stays unverified")?;
             }
@@ -340,8 +344,8 @@ impl CheckTask {
         Some(())
     }
 
-    /// Waits until no other member is about to hash the body, then returns the members' checksums and stored slices. `None` if another
-    /// member has removed the body after hashing it.
+    /// Waits until no other member is about to hash the body. Returns each member's reply with its checksums, and the union of the slices
+    /// that the members store. Returns `None` if another member has removed the body after hashing it.
     async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;

@@ -1,9 +1,10 @@
-//! Striped bodies: the slices of a large body lie on all members of a cluster, each on the one that ranks highest for it.
+//! Striped bodies: the slices of a large body are spread over all members of a cluster. Each slice is stored by its owner, the member that
+//! ranks highest for it.
 //!
-//! The owner of the response decides that (`cache/fetch/striped.rs`), and then sends other members only the head. The client's member
-//! asks the owner of each slice for that range, with the client's fields. To that owner it is a range like any other: it judges the
-//! request by the rules of sharing, stores a head of its own, and fetches the slice from the origin. So no member depends on the head of
-//! another one, and a purge, which removes all heads, needs nothing new.
+//! The owner of the response decides whether to stripe it (`cache/fetch/striped.rs`), and then sends other members only the head. The
+//! member that serves the client requests each slice from the slice's owner, with the client's headers. That owner handles it as an
+//! ordinary range request: it applies the sharing rules, stores its own head, and fetches the slice from the origin. No member therefore
+//! depends on another member's head, and an ordinary purge, which removes all heads, is enough.
 //!
 //! ```text
 //!   reader --> source --> the owner of a slice: cache/get.rs --> body/fill
@@ -12,9 +13,9 @@
 //!      +-----> check  --> source, calls: verifies a complete body, and has each member store the verdict
 //! ```
 //!
-//! The reader asks the owners of the next slices for one byte each, which has them fetch these in parallel. So bytes wait in caches,
-//! and not in memory or sockets. A reader of the whole body hashes it, unless each slice is verified on some member. A slice of a
-//! kept body has replicas, which are asked before its owner may fetch it.
+//! To prefetch, the reader requests one byte of each upcoming slice, which makes the owners fetch those slices in parallel. Prefetched
+//! bytes thus wait in the caches, not in memory or sockets. A reader of the whole body hashes it, unless every slice is verified on some
+//! member. For a kept body, the members with replicas are asked before a slice's owner may fetch the slice.
 mod calls;
 mod check;
 pub(super) mod reader;

@@ -1,6 +1,6 @@
 //! [`StripeReader`]: reads a range of a striped body for one client.
 //!
-//! It reads one slice after the other and stores none, while the owners of the next ones fetch them side by side.
+//! The reader reads the slices in order and stores none of them. Meanwhile, the owners of the following slices fetch them in parallel.
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const MAX_READ_AHEAD_SLICES: usize = 32;
 /// Maximum number of retries when reading a slice fails at the same offset.
 const MAX_READ_RETRIES: u32 = 2;
 
-/// Reads a range of one version of a striped body.
+/// Reads a range of a striped body (one whose slices are spread across members). All bytes belong to the same version of the body.
 pub(in crate::cache) struct StripeReader {
     source: Arc<StripeSource>,
     /// The bytes that are still to be read.
@@ -55,8 +55,9 @@ pub(in crate::cache) struct StripeReader {
 struct CompletingReader(Option<Box<StripeReader>>);
 
 impl HttpCache {
-    /// Opens `range` of a body striped across members. The request must already be allowed to use `head`. Returns `None` if the first bytes
-    /// are unavailable, or an `only-if-cached` request needs a missing slice.
+    /// Opens `range` of a body whose slices are spread across members. The caller must already have checked that the cached response `head`
+    /// may be served to this request. Returns `None` if the first bytes are unavailable, or an `only-if-cached` request needs a missing
+    /// slice.
     pub(crate) fn read_stripes(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -67,7 +68,8 @@ impl HttpCache {
         Box::pin(async move {
             let source = reader.source.clone();
             let mut indices = reader.remaining_slices();
-            // The caller of a request for verified slices has another source for the rest.
+            // If the origin may not be asked, check in advance that all slices are stored. A request for verified slices skips this,
+            // because its caller has another source for the rest.
             if !reader.may_ask_origin
                 && !source.fallback.request.needs_verified
                 && indices.end - indices.start > 1
@@ -81,7 +83,7 @@ impl HttpCache {
             if let Some(check) = &mut reader.check {
                 reader.verified = check.use_verified_checksums().await;
             }
-            // Before any other slice is requested, which might take the last connection that the origin allows.
+            // Open the first slice before prefetching, because a prefetch might take the last connection that the origin allows.
             reader.open = Some(reader.open_slice().await.ok()?);
             Some(reader.into_delivery())
         })
@@ -167,7 +169,7 @@ impl StripeReader {
                 }
                 Some(Err(error)) if self.breaks >= MAX_READ_RETRIES => return Err(error),
                 None if self.breaks >= MAX_READ_RETRIES => return Err(ProxyError::NotStored),
-                // The end of a slice counts too, and the first byte of the next one resets the count.
+                // The normal end of a slice also counts as a break, but the first byte of the next slice resets the count.
                 _ => {
                     self.open = None;
                     self.breaks += 1;
@@ -190,7 +192,7 @@ impl StripeReader {
             }
             check.update(offset, &bytes).await?;
         }
-        // A verified read has compared all its slices, so no verdict on other copies concerns it.
+        // A verified read need not wait for the digest check, because it has already checked every slice that it sent.
         if let Some(check) = self.check.take_if(|_| self.rest.is_empty())
             && self.verified.is_none()
         {
@@ -206,7 +208,8 @@ impl StripeReader {
             Err(_) if !self.may_ask_origin => return Err(ProxyError::NotStored),
             Err(refusal) => refusal,
         };
-        // The members may send the next slice again, unless the version is gone or this request fetches none.
+        // Read only this slice from the origin, because the members may supply the next slice. Read all the rest if the version is
+        // outdated, or if members may not fetch slices for this request.
         let is_final = refusal == SliceRefusal::Outdated || self.source.is_read_only;
         let bytes = if is_final { self.rest.clone() } else { self.remaining_in_slice() };
         let fallback = self.source.fallback.clone();
@@ -221,7 +224,7 @@ impl StripeReader {
         if let Some((_, task)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
             match task.await {
                 Ok(Ok(was_stored)) => is_use = was_stored,
-                // The origin may have too many requests.
+                // Halve the read-ahead, because the origin may be overloaded.
                 Ok(Err(SliceRefusal::Unavailable)) => self.window -= self.window / 2,
                 _ => {}
             }
@@ -271,7 +274,7 @@ impl Drop for CompletingReader {
         let Some(mut reader) = self.0.take().filter(|reader| !reader.rest.is_empty()) else {
             return;
         };
-        // Bytes that no member stores are of use to no client.
+        // The client is gone, so stop reading directly from the origin. No member would store those bytes.
         reader.open = None;
         reader.may_ask_origin = false;
         reader.source.cache.bodies.background.clone().spawn(async move {

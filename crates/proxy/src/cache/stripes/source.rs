@@ -67,7 +67,7 @@ impl StripeSource {
         let was_stored =
             response.as_ref().is_some_and(|response| response.result.served.is_from_cache());
         let mut body = self.extract_matching_body(response, &bytes)?;
-        // A connection is only kept after the end of its response.
+        // Drain the body, because a connection can be reused only after its response has ended.
         while let Some(Ok(_)) = futures_util::StreamExt::next(&mut body).await {}
         Ok(was_stored)
     }
@@ -90,7 +90,7 @@ impl StripeSource {
         let is_hot = self.is_hot(&request, bytes) && !self.is_read_only;
         let mut opened =
             self.extract_matching_body(self.send_and_record_miss(request, is_hot).await, bytes);
-        // The owner of the slice may still have an earlier version.
+        // Retry with `no-cache`, because the slice's owner may still have an earlier version cached.
         if matches!(opened, Err(SliceRefusal::Outdated)) && !self.is_read_only {
             let request = self.request(bytes, is_use, NO_CACHE);
             opened =
@@ -99,8 +99,8 @@ impl StripeSource {
         opened
     }
 
-    /// Opens a range of a slice only if the slice is verified. Only a success counts towards the slice's popularity, because the reader
-    /// retries after a failure.
+    /// Opens the range `bytes` of a slice if the slice has passed the digest check, and copies a popular slice to this member in the
+    /// background. A failed attempt does not count towards popularity, because the reader's retry would count again.
     async fn open_if_verified(
         &self,
         request: Arc<ProxyRequest>,
@@ -157,7 +157,7 @@ impl StripeSource {
 
     /// Counts a read of a slice, and returns whether the slice is worth a copy on this member.
     fn is_hot(&self, request: &ProxyRequest, bytes: &Range<u64>) -> bool {
-        // A keep would protect the copy, beyond this member's share.
+        // Do not copy slices of a kept body. The copies could not be evicted, so this member would store more than its share.
         if self.is_check
             || request.is_warming()
             || self.cache.store.is_kept(request.key())
@@ -195,7 +195,7 @@ impl StripeSource {
         let get_here = async || self.cache.get(&request, Extensions::new).await;
         if self.cache.bodies.may_ask_holders(&request) && !is_hot && !request.directives().no_cache
         {
-            // A replica may move to another member after it was looked for.
+            // Ask the other members if the local read fails, because the replica may have moved since the lookup.
             if self.should_read_locally(&request, false).await
                 && let Some(replica) = get_here().await.ok_or_log("a replica cannot be read")
                 && replica.head.status().is_success()
@@ -213,13 +213,13 @@ impl StripeSource {
                 return Ok(self.relayed_response(&request, response));
             }
         }
-        // This member also stands in for an owner that has failed.
+        // Handle the request locally. This is also the fallback if the slice's owner has failed.
         get_here().await
     }
 
-    /// Whether to read the slice locally: it is stored here, or `is_hot` asks for a local copy. The response head must be stored here too,
-    /// because members fetching heads from each other could deadlock. A replica that is still arriving does not count, because readers
-    /// cannot join it.
+    /// Whether to read the slice on this member, because it is stored here or is popular enough for a local copy (`is_hot`). The response's
+    /// head must already be stored here, because members that fetch heads from each other could deadlock. A slice that is still being
+    /// replicated does not count as stored, because readers cannot share that transfer.
     async fn should_read_locally(&self, request: &ProxyRequest, is_hot: bool) -> bool {
         let StripeRole::Slice { index, .. } = request.stripe else { return false };
         let store = self.cache.store.uncounted();
@@ -260,7 +260,8 @@ impl StripeSource {
             Some(sent) if self.fallback.has_witness_in(fields) => body
                 .filter(|_| status == StatusCode::PARTIAL_CONTENT && sent == *bytes)
                 .ok_or(SliceRefusal::Unavailable),
-            // A body that names share has no other version, so this may be the login page of one reader.
+            // A body that several URLs share has only one version. A 200 with other content may just be one reader's login page, so it does
+            // not show that the body is outdated.
             None if status == StatusCode::OK && self.fallback.request.is_for_shared_body() => {
                 Err(SliceRefusal::Unavailable)
             }
@@ -279,11 +280,12 @@ pub(super) fn slice_request_headers(request: &ProxyRequest, head: &Stored) -> He
     for name in CONDITIONAL_HEADERS.iter().chain(&[RANGE, IF_RANGE, CACHE_CONTROL, PRAGMA]) {
         fields.remove(name);
     }
-    // The member that has asked may own a slice, and would take its own name for a loop.
+    // Remove `Via`, because the requesting member may own a slice, and would mistake its own name there for a forwarding loop.
     if request.client.is_member {
         fields.remove(VIA);
     }
-    // The client may share a coding that the origin chose from another list.
+    // Send the `Accept-Encoding` with which the response was first fetched. This client's own list could make the origin choose another
+    // encoding.
     if let Some(codings) = head.selecting().remove(ACCEPT_ENCODING) {
         fields.insert(ACCEPT_ENCODING, codings);
     }

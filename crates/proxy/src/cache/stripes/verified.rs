@@ -1,6 +1,7 @@
 //! [`VerifiedRead`]: reads a whole striped body without hashing it, because each slice is verified on some member.
 //!
-//! The members name the checksums before the first byte. So these also hold for a slice that is lost meanwhile and comes from elsewhere.
+//! The checksums are collected from the members before the first byte is read. They therefore also cover a slice that is lost during the
+//! read and fetched from elsewhere.
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
@@ -33,7 +34,7 @@ impl VerifiedRead {
             source.cache.call_members(request, head, StripeRole::RightSums, |_| true).await;
         let version = HeldSlices::empty(head, stripes);
         answers.retain(|answer| answer.held.is_same_version(&version));
-        // Before the lists are allocated, because an origin may state any length.
+        // Check the slice count against the reported checksums before allocating, because the origin could state a huge length.
         let named: usize = answers.iter().map(|answer| answer.right_sums.len()).sum();
         let count = usize::try_from(stripes.len.div_ceil(stripes.slice_len))
             .ok()
@@ -53,8 +54,8 @@ impl VerifiedRead {
         Some(Self { check, is_here, reads_own: false, repeated: 0 })
     }
 
-    /// Opens the slice at `rest.start` if it is verified locally. If the previous local read failed midway, first rewinds `rest` to the
-    /// start of that slice.
+    /// Opens the slice at the start of `rest`, the unread range, if this member has a verified copy. If the previous local read failed
+    /// midway, first rewinds `rest` to the start of that slice, because another copy can only be checked as a whole.
     pub(super) async fn open_local(
         &mut self,
         source: &StripeSource,
