@@ -1,4 +1,4 @@
-//! The interface to the store that keeps the objects' bytes. It does not mention files.
+//! The traits through which the cluster stores object bodies on a node. They make no assumptions about files.
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -20,17 +20,17 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
     Debug, Clone, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct ObjectInfo {
-    /// The key under which the object is asked for.
+    /// The key by which clients request the object.
     pub key: String,
-    /// Body length in bytes, as far as it is known when storing begins.
+    /// Body length in bytes, or `None` if it is not known when storing begins.
     pub len: Option<u64>,
-    /// SHA-256 of the body, as far as it is known when storing begins.
+    /// SHA-256 of the body, or `None` if it is not known when storing begins.
     pub digest: Option<[u8; 32]>,
     /// MIME type.
     pub content_type: String,
     /// Content coding, empty if none.
     pub content_encoding: String,
-    /// Tags.
+    /// Labels by which the object can be purged together with other objects.
     pub tags: Vec<String>,
     /// When the object stops being served, in milliseconds since the Unix epoch, or 0 for never.
     pub expires_ms: u64,
@@ -70,7 +70,8 @@ pub trait ObjectStore: fmt::Debug + Send + Sync + 'static {
         &self,
         id: ObjectId,
     ) -> BoxFuture<'_, Result<Option<Box<dyn ObjectReader>>, StoreError>>;
-    /// The description of an object and its attributes, without reading its body. Returns `None` if it is not here.
+    /// Returns an object's metadata and its opaque attribute bytes, without reading the body. Returns `None` if the store does not have the
+    /// object.
     fn describe(
         &self,
         id: ObjectId,

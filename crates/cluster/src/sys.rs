@@ -8,7 +8,8 @@ use rustix::time::ClockId;
 /// The clock for leases. It keeps running during system suspend, because a lease must expire even while its holder is suspended.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
-/// The clock for leases outside Linux and Android. It includes suspended time on macOS, and other servers are assumed never to suspend.
+/// The clock for leases outside Linux and Android. A lease must expire even during system suspend. This clock includes suspended time on
+/// macOS, and servers on other systems are assumed never to suspend.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 

@@ -1,8 +1,8 @@
 //! Periodic timers that expire together, because waking a thread costs more than most periodic checks do.
 //!
-//! Periods are counted from the Unix epoch, so members with synchronised clocks also send at the same moments, and one wake-up receives
-//! the datagrams of many peers. The wall clock is read only once. A wrong one costs wake-ups, and can leave one side of an idle lane
-//! without a measured round trip.
+//! Periods are counted from the Unix epoch. Members with synchronised clocks therefore send at the same moments, and one wake-up receives
+//! the datagrams of many peers. The wall clock is read only once. An inaccurate clock causes extra wake-ups, and can leave one end of an
+//! idle connection without a round-trip measurement.
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
@@ -18,7 +18,7 @@ pub(crate) fn steady_time(now: Instant) -> Duration {
     time.saturating_add(now.saturating_duration_since(*start))
 }
 
-/// Sleeps until the next multiple of `period`.
+/// Sleeps until the Unix time is the next multiple of `period`, so that periodic tasks wake up together.
 pub(crate) async fn sleep_until_next_period(period: Duration) {
     let now = Instant::now();
     sleep_until(now + rest_of_period(steady_time(now), period)).await;

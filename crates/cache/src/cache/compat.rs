@@ -1,7 +1,7 @@
 //! Alternative methods, under the names used in the design documents. Methods that also need different signatures are in [`crate::compat`].
 //!
-//! Programs written to these names keep working. The cache itself does not need them: [`RawDiskCache::open`] returns an
-//! [`Object`](crate::Object), which does all of this and more.
+//! These methods exist for programs that use those names. The cache itself does not need them, because [`RawDiskCache::open`] returns an
+//! [`Object`](crate::Object), which offers the same operations and more.
 use bytes::Bytes;
 use rustix::fd::AsFd;
 use straightway_buffer::Reason;
@@ -27,7 +27,7 @@ impl RawDiskCache {
             manager.count_skipped();
             return object.damage_to_miss(object.read(0..object.len(), Reason::SmallRead).await);
         };
-        // Verified whole before it is handed out, because no later step checks it.
+        // Verify the whole body now, because nothing checks the mapped bytes after they are returned.
         let prepared = object.prepare(0..object.len()).await;
         object.damage_to_miss(prepared.map(|()| {
             manager.count_mapped(object.len());
@@ -37,16 +37,17 @@ impl RawDiskCache {
 
     /// Sends the body stored under `key` to `socket`. Returns the number of bytes sent, or `None` if there is no such object.
     ///
-    /// A transfer holds no thread, and on Linux no descriptor. One thread of the cache waits for all full sockets, so the runtime needs
-    /// neither its I/O driver nor its timer. The task yields after at most 256 KiB, and other threads read the disk for it.
+    /// A transfer needs no thread of its own, and on Linux no extra descriptor. One background thread waits for all full sockets to become
+    /// writable, so the caller's runtime needs neither an I/O driver nor a timer. The task yields after at most 256 KiB, and disk reads run
+    /// on other threads.
     ///
     /// The socket may be blocking or non-blocking; its flags are never changed. On a blocking socket, the send timeout is set to the
     /// minimum for each system call and then restored. If a call still blocks (for one timer tick), `sendfile` is avoided on all blocking
     /// sockets for the next second. Windows has no such timeout, so prefer non-blocking sockets there.
     ///
-    /// The object is pinned until the transfer ends, however slow the peer is. Stores use other space meanwhile, and fail with
-    /// [`CacheError::NoSpace`] if all of it is pinned. So put a timeout around transfers to peers that may stall. [`Self::close`] does not
-    /// end a transfer.
+    /// The object's disk space is pinned (cannot be reused) until the transfer ends, however slow the peer is. Writes use other space
+    /// meanwhile, and fail with [`CacheError::NoSpace`] if all space is pinned. So put a timeout around transfers to peers that may stall.
+    /// [`Self::close`] does not end a transfer.
     ///
     /// # Errors
     /// [`CacheError::Io`] if the socket or the disk fails, [`CacheError::Corrupt`] before the first damaged byte. The peer may have

@@ -18,7 +18,8 @@ impl RawDiskCache {
         for_each_key(&self.engine().listing, prefixes, visit)
     }
 
-    /// An upper bound on the length of a key's body in bytes, from the index alone. `None`: the key has no object.
+    /// Returns an upper bound on the body length of the object under `key`, in bytes, or `None` if there is no such object. Uses only the
+    /// index, so the bound is `u64::MAX` for a body that is stored in several parts.
     #[doc(hidden)]
     pub fn longest_body(&self, key: &str) -> Option<u64> {
         let catalog = &self.engine().catalog;
@@ -27,8 +28,8 @@ impl RawDiskCache {
         Some(if is_divided { u64::MAX } else { location.size_units() * UNIT_BYTES })
     }
 
-    /// Prepares a check of the stored object against its checksums, even if the object has expired. Does no I/O. Returns `None` if `key` is
-    /// not in the index.
+    /// Returns a job that reads the object under `key` and verifies its checksums, even if the object has expired. This call does no I/O.
+    /// Returns `None` if `key` is not in the index.
     #[doc(hidden)]
     pub fn read_back(&self, key: &str) -> Option<ReadBack> {
         ReadBack::for_key(&self.engine().reads, key)

@@ -68,14 +68,16 @@ impl RawDiskCache {
         self.engine().catalog.keep_table().map(|table| table.summaries()).unwrap_or_default()
     }
 
-    /// Returns the time until which `key` is protected from eviction: the latest [`Keep::until_ms`] among the keeps that cover it, or
-    /// `None` if no keep does. The key need not have an object. Never waits for the disk, and costs one atomic load if there are no keeps.
+    /// Returns the time until which `key` is protected from eviction, or `None` if it is not protected. If several keeps cover the key, the
+    /// latest [`Keep::until_ms`] applies. The key need not have an object. Never waits for the disk, and costs one atomic load if there are
+    /// no keeps.
     #[doc(hidden)]
     pub fn kept_until(&self, key: &str) -> Option<u64> {
         self.engine().catalog.kept_until(key)
     }
 
-    /// The bytes reserved by all keeps: the declared size of each distinct key prefix, plus headers and padding.
+    /// Returns the number of bytes reserved for objects that are protected from eviction. Each keep declares a size for the key prefixes
+    /// that it protects. The result counts each distinct prefix once, and adds headers and padding.
     #[doc(hidden)]
     pub fn kept_bytes(&self) -> u64 {
         self.engine().catalog.kept_bytes()

@@ -5,9 +5,9 @@ use crate::cache::RawDiskCache;
 use crate::list::measure::measure;
 
 impl RawDiskCache {
-    /// Estimates the working set: sums the live bytes of all segments that had a hit within the last `time`. Whole segments count, because
-    /// eviction frees whole segments. Segments of kept objects are excluded, because they count in [`Self::kept_bytes`]. Scans all
-    /// segments.
+    /// Estimates the working set, as the live bytes of all segments that had a hit within the last `time`. A segment is the unit of
+    /// eviction, so it counts as a whole. Segments of objects that are protected from eviction are excluded, because [`Self::kept_bytes`]
+    /// counts them. Scans all segments.
     #[doc(hidden)]
     pub fn bytes_hit_within(&self, time: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;

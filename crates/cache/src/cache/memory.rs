@@ -28,10 +28,10 @@ impl RawDiskCache {
     /// bodies then bypass the page cache, and newly stored bodies stay in memory. The default is 0, which leaves all reads to the page
     /// cache.
     ///
-    /// Frames are allocated on demand. An eighth of the machine's memory and of each cgroup's memory (from 64 MiB to 4 GiB) is left
-    /// available, and a background thread releases frames when other processes need the memory.
+    /// Frames are allocated on demand. The cache leaves a reserve free on the machine and in each cgroup: an eighth of the memory, clamped
+    /// between 64 MiB and 4 GiB. A background thread releases frames when other processes need the memory.
     ///
-    /// A lower limit gives memory back at once, except frames that readers hold. The call may block for that.
+    /// Lowering the limit releases memory at once, except for frames that readers are using. The call may block while it does so.
     pub fn set_memory(&self, mut bytes: u64) {
         if bytes > 0
             && let Err(error) = self.0.threads.watch_memory(self.engine())
@@ -44,16 +44,16 @@ impl RawDiskCache {
         frames.update_limit();
     }
 
-    /// Suggests a size in bytes for the in-memory body cache ([`Self::set_memory`]) on a server. The result is the cache file's size,
-    /// capped at the cgroup memory limit minus a reserve, or at half of the machine's memory if there is no cgroup limit.
+    /// Suggests a size in bytes for a server's in-memory body cache ([`Self::set_memory`]). The suggestion is the size of the cache file,
+    /// up to a cap. The cap is the cgroup memory limit minus a reserve, or half of the machine's memory if there is no such limit.
     ///
     /// Returns 0 if the cache is at most 1 GiB, has no direct I/O or is on tmpfs, or if zero-copy sends work only from the page cache.
     pub fn suggested_memory(&self) -> u64 {
         suggested_memory(self.size_for_frames())
     }
 
-    /// The file size on which [`Self::suggested_memory`] is based. Returns 0 if caching bodies in process memory has no benefit for this
-    /// file, for example on tmpfs.
+    /// Returns the cache file's size, as the input for [`Self::suggested_memory`]. Returns 0 if the in-memory body cache (the frames) has
+    /// no benefit for this file, for example on tmpfs.
     pub(crate) fn size_for_frames(&self) -> u64 {
         let disk = &self.engine().disk;
         let info = self.info();

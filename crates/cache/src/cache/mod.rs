@@ -236,8 +236,7 @@ impl RawDiskCache {
         self.0.engine.reads.open(key).await
     }
 
-    /// Reopens a previously opened object. Like [`Self::open_expired`], but synchronous, because `known` already holds the object's
-    /// metadata.
+    /// Reopens an object from `known`, the metadata saved when it was last opened. Works like [`Self::open_expired`], but is synchronous.
     ///
     /// Returns `None` if the object is no longer the current version of its key, or if a disk read is needed first. The caller should then
     /// open the key as usual.
@@ -261,7 +260,7 @@ impl RawDiskCache {
         self.engine().reads.reopen(&known.0)
     }
 
-    /// Whether this object is still the current version of its key.
+    /// Whether the previously opened object that `known` describes is still the current version of its key.
     pub fn is_current(&self, known: &Known) -> bool {
         let catalog = &self.engine().catalog;
         let description = &known.0;
@@ -306,8 +305,8 @@ impl RawDiskCache {
     /// even after a crash. Readers that found an object before may still read it to its end. Uploads that began before
     /// the purge are purged too.
     ///
-    /// Waits at most 5 s for the purged objects to be counted. If the purge fails or the future is dropped, the objects are still hidden
-    /// from lookups, and the purge is retried with the next change to the cache.
+    /// Waits at most 5 s to count the purged objects for the result. If the purge fails or the future is dropped, the objects are still
+    /// hidden from lookups, and the purge is retried with the next change to the cache.
     ///
     /// # Errors
     /// [`CacheError::InvalidKey`] if the prefix or tag is empty or too long. [`CacheError::TooManyPurges`] if 1,024 purges still await
@@ -357,12 +356,12 @@ impl RawDiskCache {
     /// Returns a random secret that is specific to this cache file and stable across restarts.
     #[doc(hidden)]
     pub fn secret(&self) -> [u8; 16] {
-        // No key holds a NUL, so these hashes tell nothing about those of keys.
+        // Derive the secret by hashing two fixed strings. No cache key contains a NUL, so the result reveals no real key's hash.
         let [low, high] = ["\0low", "\0high"].map(|name| self.engine().catalog.hash(name));
         (u128::from(high) << 64 | u128::from(low)).to_le_bytes()
     }
 
-    /// Whether a live object has this key. Not counted as a hit.
+    /// Whether `key` has an object that is neither expired nor purged. Does not count as a hit.
     pub async fn contains(&self, key: &str) -> Result<bool, CacheError> {
         Ok(self.0.engine.reads.peek(key).await?.is_some())
     }
@@ -568,7 +567,7 @@ impl RawDiskCache {
         self.0.engine.disk.io_error(what, source)
     }
 
-    /// Records in the statistics that the caller itself sent `bytes` cached bytes by the method `path`.
+    /// Adds `bytes` to the statistics of `path`, a way of sending such as `sendfile`. For callers that send cached data themselves.
     pub fn record(&self, path: ReadPath, bytes: u64) {
         self.zero_copy().record(path, bytes);
     }

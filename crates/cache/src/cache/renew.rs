@@ -53,7 +53,8 @@ impl RawDiskCache {
         let changed = || CacheError::PreconditionFailed { key: description.meta.key.clone() };
         let mut upload = engine.catalog.rules.begin_upload(description.hash);
         upload.retags = tags != description.meta.tags;
-        // Purges that cover the stored object must cover the renewed one. With other tags they would not, so there must be none.
+        // A purge that covers the old object must also cover the renewed object. New tags could escape the purge, so refuse to retag a
+        // purged object.
         if upload.retags && engine.catalog.rules.is_purged(description) {
             return Err(changed());
         }
@@ -88,8 +89,9 @@ impl RawDiskCache {
         self.engine().reads.open_expired(key, true).await
     }
 
-    /// Opens a possibly expired object that holds one slice of a larger body. `whole_len`, the length of the larger body, decides whether
-    /// the checksums are verified now. If they are not, the caller should call [`Object::verify_ahead`] before reading.
+    /// Opens the object under `key`, which holds one slice of a larger body and may have expired. `whole_len` is the length of the larger
+    /// body. Depending on that length, this call may skip checksum verification, in which case the caller should call
+    /// [`Object::verify_ahead`] before reading.
     #[doc(hidden)]
     pub async fn open_slice(
         &self,
@@ -111,7 +113,8 @@ impl RawDiskCache {
     }
 }
 
-/// Copies a large, contiguously stored body into separately stored parts, so that a new header can refer to it.
+/// Copies a large body that is stored together with its header into separate parts. A new header can then refer to those parts, so the
+/// metadata can change without another copy.
 async fn copy_into_parts(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
     let description = object.description();
     let mut parts =

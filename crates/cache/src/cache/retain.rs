@@ -1,4 +1,4 @@
-//! Clears a cache that may have missed purges, except for kept objects that are known to be still valid.
+//! Clears a cache that may have missed purges. Objects that are protected from eviction stay if they are known to be still valid.
 use std::io;
 use std::sync::Arc;
 

@@ -14,10 +14,11 @@ use crate::read::ReadSide;
 use crate::sys::socket::send_slices;
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
-/// The usual maximum number of cache file bytes per send call. Before each call, callers check that those bytes are in the page cache.
+/// The default limit on the bytes of the cache file that one system call sends. Callers check beforehand that this range is in the page
+/// cache, so that the call does not wait for the disk.
 pub(crate) const SEND_BYTES: usize = 256 * 1024;
-/// Maximum length of one `sendfile` call, enough for a whole stored part of a large body. Under memory pressure [`SEND_BYTES`] applies
-/// instead, because the kernel might drop verified pages before a long call reaches them.
+/// Maximum length of one `sendfile` call. Large bodies are stored in parts, and one call can send a whole part. Under memory pressure the
+/// smaller [`SEND_BYTES`] applies, because the kernel might evict checksummed pages during a long call and reread them unverified.
 const MAX_SENDFILE_BYTES: usize = 2 << 20;
 /// Maximum number of slices in a vectored write that includes memory-mapped bytes.
 const MAX_IO_SLICES: usize = 16;
@@ -42,12 +43,12 @@ impl std::fmt::Debug for SendOutcome {
 }
 
 impl RawDiskCache {
-    /// Sends `slices` in order, without waiting for the socket or the disk; may send less. Memory-mapped bytes are sent only from pages
-    /// whose checksums were verified. Other pages are verified first, which needs the object that owns them: either `object`, or an object
-    /// registered by [`Object::lend`].
+    /// Sends `slices` in order, without waiting for the socket or the disk. The write may be short. Pages of the memory-mapped cache file
+    /// are sent only after their checksums are verified. Verification needs the object that owns the pages, which must be `object` or have
+    /// been registered by [`Object::lend`].
     ///
-    /// With [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. [`ReadPath::Pread`] leaves the choice to this
-    /// method, which then sends long runs of cached bytes zero-copy and records them in the statistics.
+    /// If `way` is [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. If `way` is [`ReadPath::Pread`], this
+    /// method chooses: it sends long runs of cached bytes zero-copy, and records them in the statistics.
     ///
     /// # Errors
     /// As for [`Self::try_send`].
@@ -126,7 +127,7 @@ impl RawDiskCache {
                 }
                 Some(Ok(head + sent))
             }
-            // The next call meets the same error.
+            // Report the bytes that were already sent instead of the failure. The next call will hit the same error.
             _ if head > 0 => Some(Ok(head)),
             failed => failed,
         }
@@ -142,8 +143,8 @@ impl RawDiskCache {
     /// cache file go through `sendfile` if `way` is [`ReadPath::Sendfile`] and `sendfile` is safe on this file. Otherwise the kernel copies
     /// them; they are never read in user space.
     ///
-    /// If [`Self::next_part`] is not in memory, this waits for the disk and sends bytes that are not verified. So check
-    /// [`Object::is_in_memory`] first. On other systems than Linux, it may also wait for a blocking socket.
+    /// If the range from [`Self::next_part`] is not in the page cache, this call waits for the disk and sends unverified bytes. So check
+    /// [`Object::is_in_memory`] first. Outside Linux, the call may also wait on a blocking socket.
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] when the socket is full, and the system's error when the connection is broken.
@@ -159,8 +160,8 @@ impl RawDiskCache {
         self.send_detecting_disk_wait(socket, slices, (index, part), way)
     }
 
-    /// Sends `slices` up to and including the memory-mapped range `next`; may send less. Records in the statistics if the send blocked on
-    /// the disk.
+    /// Sends `slices` up to and including the first memory-mapped slice, whose index and file range are in `next`. The write may be short.
+    /// If the send blocks on the disk, that is counted in the statistics.
     fn send_detecting_disk_wait(
         &self,
         socket: BorrowedFd<'_>,
@@ -177,10 +178,11 @@ impl RawDiskCache {
         sent
     }
 
-    /// The alternative to [`Self::try_send`] when [`Self::next_part`] is not in memory. A blocking thread reads, verifies and sends that
-    /// range of `object`. No other thread waits for the disk, even if the kernel drops the pages again right after the read.
+    /// Sends bytes of `object` that must first be read from the disk. Use it instead of [`Self::try_send`] when the range from
+    /// [`Self::next_part`] is not in memory. One blocking thread reads, verifies and sends the range, so no other thread waits for the disk
+    /// even if the kernel evicts the pages right after the read.
     ///
-    /// The result is the number of bytes sent. It is 0 if the part was only read, because the socket was full.
+    /// The future returns the number of bytes sent, which is 0 if the range was read but the socket was full.
     pub fn send_from_disk(
         &self,
         object: &Object,
@@ -205,7 +207,7 @@ impl RawDiskCache {
             object,
             part: found.map(|(_, part)| part),
             before: before.flat_map(|slice| slice.iter().copied()).collect(),
-            // A duplicate, because the connection may be closed meanwhile.
+            // Duplicate the descriptor, because the caller may close the socket before the job has finished.
             socket: socket.try_clone_to_owned().ok(),
             by_reference: way == ReadPath::Sendfile && self.info().sendfile,
         };
@@ -229,8 +231,9 @@ impl RawDiskCache {
         self.engine().catalog.is_short_of_space()
     }
 
-    /// Copies and verifies a file `range` returned by [`Self::locate`]; may return only a prefix. The range must belong to `object`, or to
-    /// an object registered by [`Object::lend`]. The copy pins no disk space.
+    /// Returns a verified copy of the bytes in `range`, a file range from [`Self::locate`]. The copy may cover only the start of the range.
+    /// The range must belong to `object`, or to an object registered by [`Object::lend`]. Unlike mapped bytes, the copy does not prevent
+    /// the disk space from being reused.
     #[doc(hidden)]
     pub fn copy_mapped(
         &self,
@@ -257,7 +260,7 @@ impl RawDiskCache {
     ) -> Option<(usize, FileRange)> {
         let mut found = slices.iter().enumerate();
         let (index, range) = found.find_map(|(index, slice)| Some((index, self.locate(slice)?)))?;
-        // A body in parts may go on elsewhere in the file.
+        // Stop at the end of the contiguous range, because a body that is stored in several parts may continue elsewhere in the file.
         let len = self.engine().reads.joined.resolve(range).map_or(range.len, |place| place.len);
         Some((index, FileRange { len: len.min(most_bytes as u64), ..range }))
     }

@@ -1,5 +1,5 @@
-//! The queue of a lane, limited in messages and in bytes. Calls and Raft messages have separate queues, so that neither displaces the
-//! other.
+//! The send queue of one connection to a peer (a lane), limited in messages and in bytes. RPCs and Raft messages have separate queues, so
+//! that neither displaces the other.
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -36,7 +36,7 @@ pub(crate) enum OutgoingMessage {
 }
 
 impl OutgoingMessage {
-    /// Approximate size in memory, never less than its payloads.
+    /// Estimates the message's size in memory, in bytes. The estimate is never less than the total size of the payloads.
     fn weight(&self) -> usize {
         match self {
             Self::Raft(message) => raft_bytes(message),
@@ -60,7 +60,7 @@ pub(crate) fn raft_bytes(message: &Message) -> usize {
 pub(crate) enum QueueOutcome {
     /// The message was queued.
     Queued,
-    /// The message replaced an older heartbeat or echo.
+    /// The message replaced an older heartbeat or ping reply that was still queued.
     Replaced,
     /// The message was dropped, because the queue is full.
     Full,
@@ -151,8 +151,8 @@ impl LaneQueue {
         }
     }
 
-    /// Moves about `bytes` of messages that may overtake a partly sent large message into `batch`. These are Raft's append responses and
-    /// all non-Raft messages.
+    /// Fills `batch` with messages that may overtake a partly sent large message, up to a total size of about `bytes`. Only Raft's append
+    /// responses and non-Raft messages may overtake.
     pub(crate) fn drain_overtaking(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         let mut taken = 0_usize;
         let mut at = 0;
@@ -196,8 +196,8 @@ impl LaneQueue {
     }
 }
 
-/// Whether the heartbeat `newer` makes `older` redundant. If `older` carries a read-index context, `newer` must carry a context too,
-/// because the response to a later context confirms the earlier reads.
+/// Whether the heartbeat `newer` makes `older` redundant. A heartbeat with a `context` also confirms pending linearizable reads. It can be
+/// replaced only by another heartbeat with a context, whose response confirms the earlier reads too.
 fn supersedes(newer: &Message, older: &Message) -> bool {
     older.get_msg_type() == MessageType::MsgHeartbeat
         && older.term <= newer.term

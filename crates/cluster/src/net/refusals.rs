@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Why something was refused or dropped.
+/// Why this node refused or dropped a connection, a message or a join request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -29,7 +29,7 @@ pub enum Refusal {
     RaftMessage,
     /// The peer exceeded the limit on concurrent RPCs.
     Calls,
-    /// A ticket that is unknown, used, expired or not proven.
+    /// A join ticket was unknown, used or expired, or the joining node did not prove that it holds the ticket.
     Ticket,
 }
 
@@ -61,7 +61,7 @@ struct LastLogged {
     count: u64,
 }
 
-/// Counts by reason.
+/// Counts refusals by reason, and limits how often each reason is logged.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalCounters {
     counts: [AtomicU64; REASONS.len()],

@@ -18,7 +18,7 @@ impl ConnectionRefusal {
         Self { why: Some(why), code, text: text.into() }
     }
 
-    /// A refusal that is not counted, because the peer did nothing wrong.
+    /// Creates a refusal that is left out of the refusal counters, because the peer did nothing wrong.
     pub(crate) fn uncounted(code: CloseCode) -> Self {
         Self { why: None, code, text: code.to_string() }
     }
@@ -39,7 +39,7 @@ impl ConnectionRefusal {
 impl From<WireError> for ConnectionRefusal {
     fn from(error: WireError) -> Self {
         match error {
-            // The connection is lost already.
+            // An I/O error means that the connection is already lost, so it does not count as a refusal.
             WireError::Io { .. } => Self::uncounted(CloseCode::Done),
             error => Self::new(Refusal::Frame, CloseCode::Protocol, error.to_string()),
         }

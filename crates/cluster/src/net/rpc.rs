@@ -1,4 +1,4 @@
-//! Calls to other members and their answers on the control lanes. Each side sends on the connection that it dialled.
+//! RPCs between members, over their control connections. Each member sends its requests and responses on the connection that it opened.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,8 +71,8 @@ pub(crate) async fn call(
     }
 }
 
-/// Spawns a task to handle an RPC, so that the connection is not blocked, and returns `None`. If the RPC is rejected, returns the error
-/// response instead.
+/// Handles an RPC on a new task, so that the connection is not blocked. Returns `None` if the task was spawned and will send the response.
+/// If the RPC is rejected, returns an error response for the caller to send.
 pub(crate) fn spawn_handler(
     shared: &Arc<NetworkState>,
     peer: &Arc<Peer>,
@@ -104,7 +104,7 @@ pub(crate) fn spawn_handler(
                 )),
                 Ok(Ok(result)) => RpcReply::Ok(result),
                 Ok(Err(error)) => RpcReply::Err(error),
-                // The caller has given up by now.
+                // The handler timed out. Send no response, because the caller has given up by now.
                 Err(_) => return,
             },
         };

@@ -1,8 +1,8 @@
 //! Notices a lost peer without frequent keep-alives.
 //!
-//! A member has up to six connections with each other one, so it keeps them alive only rarely, and QUIC would be late to time them out.
-//! Instead, it pings a peer when there is a reason for doubt: the mesh misses the peer, or a write on the control lane is not acknowledged.
-//! It counts checks and not time, so a pause of this node does not count against its peers.
+//! Two members have up to six connections, so keep-alives are rare and QUIC's idle timeout would notice a lost peer too late. Instead, a
+//! member pings a peer whose UDP heartbeats stop, or that does not acknowledge a write on the control connection. Silence is measured in
+//! missed checks instead of time, so a pause of this node does not count against its peers.
 use std::time::Duration;
 
 use crate::timer::rest_of_period;
@@ -16,16 +16,18 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of liveness checks between pings to a peer that may be down.
 const CHECKS_PER_PING: u32 = 2;
-/// Number of liveness checks that a peer is assumed to have missed by the time its UDP heartbeats time out.
+/// When a peer's UDP heartbeats time out, its count of missed liveness checks is raised to this value, because the peer has already been
+/// silent for a while.
 const MESH_TIMEOUT_CHECKS: u32 = 4;
 /// Number of consecutive missed liveness checks after which a peer is disconnected.
 const MAX_MISSED_CHECKS: u32 = 12;
 
-/// Returns the delay before the next ping on a connection that went idle at `time`. Pings are aligned across connections to share wake-ups.
-/// The two peers alternate, as set by `goes_first`, because a ping and its echo keep both directions alive. QUIC keep-alives cover any gap.
+/// Returns the delay before the next ping on a connection that went idle at `time`. All connections ping on a common schedule, to share
+/// wake-ups. One ping and its reply keep both directions alive, so the two peers take turns; `goes_first` selects this node's turn. QUIC
+/// keep-alives cover any gap.
 pub(super) fn next_ping_delay(time: Duration, keep_alive: Duration, goes_first: bool) -> Duration {
     let least = keep_alive / 4;
-    // Apart from the heartbeats of a large mesh, whose round trips the pings would lengthen.
+    // Offset the pings from the UDP heartbeats. In a large cluster, sending both at once would lengthen the heartbeats' round trips.
     let shift = keep_alive / 16;
     let turn = if goes_first { shift } else { shift.saturating_add(keep_alive) };
     let shifted = time.saturating_add(least).saturating_add(turn);

@@ -34,7 +34,7 @@ pub enum Inbound {
         peer: RaftId,
         /// The kind of connection on which the message arrived.
         lane: Lane,
-        /// The message; its entries are slices of the frame.
+        /// The message. Its log entries share the buffer of the received frame.
         message: Box<Message>,
         /// The size of the buffer that the message's entries keep alive. This is at least the frame's size.
         frame_bytes: usize,
@@ -101,7 +101,8 @@ pub(crate) struct NetworkState {
     news: Mutex<BTreeMap<RaftId, News>>,
     wake: Notify,
     tasks: Mutex<Option<JoinSet<()>>>,
-    /// Needed to spawn tasks, because members change on a thread outside the runtime.
+    /// The runtime on which tasks are spawned. The handle is stored because membership changes spawn tasks from a thread outside the
+    /// runtime.
     runtime: Handle,
 }
 
@@ -147,7 +148,7 @@ impl NetworkState {
         }
     }
 
-    /// Takes all tasks. From now on no new one is run.
+    /// Takes the set of running tasks for shutdown. Tasks that are spawned afterwards never run.
     pub(crate) fn take_tasks(&self) -> Option<JoinSet<()>> {
         self.tasks.lock().take()
     }
@@ -194,7 +195,7 @@ impl NetworkState {
     pub(crate) fn report_lost(&self, peer: &Peer, lane: Lane, out: &OutLane, lost: &NotDialled) {
         if lane == Lane::Control {
             peer.calls.fail_all("the connection was lost");
-            // Reports that are still waiting are out of date.
+            // Cancel any undelivered "reachable" event, because it is now out of date.
             if let Some(news) = self.news.lock().get_mut(&peer.id) {
                 news.reachable = false;
             }
@@ -238,7 +239,8 @@ impl NetworkState {
         }
     }
 
-    /// Adds one received message to the peer's counters for `lane`.
+    /// Adds one received message to the peer's counters for `lane`. `bytes` is the message's size, and `gathered` is the number of bytes
+    /// copied to reassemble it.
     pub(crate) fn count_received(peer: &Peer, lane: Lane, bytes: usize, gathered: u64) {
         if let Some(out) = peer.out_lane(lane) {
             super::lane::add(&out.counters.received, 1);

@@ -1,7 +1,8 @@
 //! Join tickets: a text that admits nodes to a cluster.
 //!
-//! `swjoin1` and then, in lower-case base32 without padding: the cluster, its members' addresses, the joiner's role, the expiry time, a
-//! secret, and a checksum over all of that. The secret never crosses the wire (see [`mod@crate::net::join`]).
+//! A ticket is the prefix `swjoin1` followed by lower-case base32 without padding. The base32 encodes the cluster ID, members' addresses,
+//! the joining node's role, the expiry time, a secret, and a checksum of those fields. The secret is never sent over the network (see
+//! [`mod@crate::net::join`]).
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -41,7 +42,7 @@ pub struct TicketMember {
     pub addresses: Vec<SocketAddr>,
 }
 
-/// The secret that proves that its holder was given the ticket.
+/// The secret in a join ticket. A joining node uses the secret to prove that it was given the ticket.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct TicketSecret(pub [u8; 32]);
 
@@ -93,7 +94,7 @@ pub struct Ticket {
     pub cluster: ClusterId,
     /// The members to ask: 1 to [`MAX_MEMBERS`], with 1 to [`MAX_ADDRESSES`] addresses each.
     pub members: Vec<TicketMember>,
-    /// The secret. The cluster knows only its [`TicketSecret::verifier`].
+    /// The ticket's secret. The cluster stores only a key derived from it ([`TicketSecret::verifier`]).
     pub secret: TicketSecret,
     /// Expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
@@ -135,7 +136,8 @@ pub enum TicketError {
 }
 
 impl Ticket {
-    /// Checks that the ticket has not expired at `now_ms`, and can be written as text.
+    /// Checks that the ticket has not expired at `now_ms`, and that its numbers of members and addresses are within the limits of the text
+    /// format.
     ///
     /// # Errors
     /// [`TicketError::Expired`], [`TicketError::Damaged`].
@@ -167,7 +169,7 @@ impl Ticket {
         bytes.extend_from_slice(&self.cluster.0);
         bytes.extend_from_slice(&self.secret.0);
         bytes.extend_from_slice(&self.expires_ms.to_le_bytes());
-        // Further members are left out here. `check` reports them.
+        // Encode at most `MAX_MEMBERS` members. `check` reports a longer list as an error.
         let members = &self.members[..self.members.len().min(MAX_MEMBERS)];
         bytes.push(u8::try_from(members.len()).unwrap_or(0));
         for member in members {
@@ -281,7 +283,7 @@ impl FromStr for Ticket {
         let Some(rest) = text.strip_prefix(PREFIX).filter(|_| text.len() <= MAX_TEXT_BYTES) else {
             return Err(TicketError::NotATicket);
         };
-        // Base32 has no digits 0, 1, 8 and 9; a version is one digit.
+        // The version is the single digit after the prefix. It is distinct from the body, because base32 has no digits 0, 1, 8 and 9.
         let Some(body) = rest.strip_prefix(VERSION) else {
             let found = rest.chars().take_while(char::is_ascii_digit).take(3).collect::<String>();
             return Err(if found.is_empty() {

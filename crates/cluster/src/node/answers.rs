@@ -47,13 +47,13 @@ async fn handle_call(
     let leader = &node.leader;
     match method {
         PROPOSE => {
-            // The log takes only commands that every state machine can read, and only from the member whose number they bear.
+            // Accept only well-formed commands, which every state machine can read. The node ID in the command must also be the sender's.
             let command = Command::view(&payload)?;
             if command.request.node != peer {
                 let reason = "the command has another member's number".to_owned();
                 return Err(ClusterError::Refused { reason });
             }
-            // The log keeps it, and a slice would keep all of QUIC's receive buffer in memory.
+            // Copy the payload, because the log retains it. A slice would keep QUIC's whole receive buffer in memory.
             count_copied(payload.len(), Reason::Gather);
             let payload = Bytes::copy_from_slice(&payload);
             leader.ask_driver(|answer| DriverInput::Propose(payload, answer)).await.map(done)

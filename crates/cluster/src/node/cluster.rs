@@ -38,7 +38,8 @@ use crate::transfer::{Pull, TransferServer};
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Node>);
 
-/// The parts of a running member. Each part holds the ones that it needs; only the public interface and the background tasks use the whole.
+/// The components of a running member. Each component refers directly to the others that it needs. Only the public interface and the
+/// background tasks use the whole `Node`.
 pub(crate) struct Node {
     pub(crate) name: String,
     /// The address of this member's cluster listener.
@@ -108,8 +109,8 @@ impl Cluster {
 /// Membership changes.
 impl Cluster {
     /// Issues a join ticket that is valid for `lifetime`. A learner ticket admits 255 nodes. A voter ticket admits one node, or two if the
-    /// cluster has only one member. Such a node is promoted once it has caught up, provided that the number of voters becomes odd and at
-    /// most five.
+    /// cluster has only one member. A node with a voter ticket starts as a learner. It is promoted once it has caught up, if the number of
+    /// voters then becomes odd and at most five.
     pub async fn ticket(&self, lifetime: Duration, role: JoinRole) -> Result<Ticket, ClusterError> {
         self.0.admission.issue_ticket(lifetime, role).await
     }
@@ -160,7 +161,7 @@ impl Cluster {
     /// Publishes `object` under its key across the cluster. The local store must already hold the whole body, and `info` must include the
     /// length and digest. Returns once a majority of members has stored the body and committed the entry.
     ///
-    /// Cancel-safe: if the future is dropped, the object may or may not have been announced.
+    /// Cancel-safe: if the future is dropped, the object may or may not have been published.
     pub async fn put(
         &self,
         object: ObjectId,
@@ -188,8 +189,9 @@ impl Cluster {
 
 /// Reads.
 impl Cluster {
-    /// Looks up `key` in the catalogue. First checks with a majority if the read is linearizable, this member has no lease to serve
-    /// locally, or it finds no unexpired object. Fails if no majority responds.
+    /// Looks up `key` in this member's copy of the catalogue. The member catches up with a majority before it answers in three cases: the
+    /// read is linearizable, the member has no lease to serve locally, or the key is missing or expired locally. Fails if no majority
+    /// responds.
     pub async fn read(
         &self,
         key: &str,
@@ -205,7 +207,7 @@ impl Cluster {
         self.0.fetches.fetch(entry)
     }
 
-    /// Fetches an object into this member's store without reading it. Returns `false` if it cannot be stored here.
+    /// Prefetches an object from another member into the local store. Returns `false` if the object cannot be stored locally.
     ///
     /// # Errors
     /// [`ClusterError::Refused`]: no member could send it; [`ClusterError::Busy`].
@@ -213,7 +215,7 @@ impl Cluster {
         self.0.fetches.prefetch(entry).await
     }
 
-    /// Fetches a part of an object for a client. It is not stored here.
+    /// Streams a byte range of an object from another member, without storing the bytes locally.
     pub fn fetch_range(
         &self,
         entry: &Arc<ObjectEntry>,
@@ -248,8 +250,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the `objects` that no running put can still add to the catalogue. An object is omitted if the member that created it cannot
-    /// be reached.
+    /// Returns those `objects` whose puts were abandoned: they are not in the catalogue, and no running put can still add them. An object
+    /// is omitted if the member that created it cannot be reached.
     pub async fn abandoned(&self, objects: impl IntoIterator<Item = ObjectId>) -> Vec<ObjectId> {
         self.0.unannounced.find_abandoned(objects).await
     }
@@ -260,7 +262,7 @@ impl Cluster {
     /// Picks the member that is responsible for `key`, by rendezvous hashing over the reachable members. Returns `None` if that is this
     /// member. Used for data that is shared without going through Raft.
     ///
-    /// Members that see each other differently may name different ones, for as long as that lasts.
+    /// Members that disagree about which members are reachable may pick different results until they agree again.
     pub fn keeper(&self, key: &str) -> Option<Arc<Member>> {
         self.0.unlogged.responsible_member(key, |_| true)
     }
@@ -319,7 +321,7 @@ impl Cluster {
         self.0.replicas.transfers.pull_unlogged(member, question).await
     }
 
-    /// The members that vote now, and the outgoing voters of a joint configuration.
+    /// Returns `[voters, outgoing voters]`. The second list is empty unless Raft is in a joint configuration.
     #[doc(hidden)]
     pub fn voter_sets(&self) -> [Vec<RaftId>; 2] {
         let state = self.0.leader.progress.detail().conf_state;
@@ -359,7 +361,7 @@ impl Cluster {
         let check = || {
             let (peer, shown) = text.split_once(':')?;
             let peer = peer.parse().ok()?;
-            // Hashes are compared in constant time.
+            // `blake3::Hash` compares in constant time, so timing does not reveal the expected token.
             Some(self.proof(peer, peer)? == blake3::Hash::from_hex(shown).ok()?)
         };
         check() == Some(true)

@@ -19,7 +19,7 @@ pub enum Start {
 /// Everything that [`crate::Cluster::start`] needs.
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
-    /// Folder of identity, log and catalogue.
+    /// The folder that holds the node's identity, the Raft log and the replicated catalogue.
     pub data_dir: PathBuf,
     /// Whether the node founds a cluster or joins one.
     pub start: Start,
@@ -32,7 +32,7 @@ pub struct ClusterConfig {
     pub name: String,
     /// Address of the member's data listener, shown in the status.
     pub http: String,
-    /// The target number of copies of each object. A put always makes at least as many copies as a majority of the voters.
+    /// The target number of copies of each object. If a majority of the voters is a larger number, a put makes that many copies instead.
     pub copies: usize,
     /// How long a member may be unreachable before its copies are recreated elsewhere. A member that joined as a learner is then also
     /// removed. Zero disables repair and removal.
@@ -41,6 +41,7 @@ pub struct ClusterConfig {
     pub log_entries: u64,
     /// Whether this node finds other members, and can be found, by multicast on the local network.
     pub discover: bool,
-    /// Compression of append messages over 4 KiB, to and from members with the same setting. `None`: no compression.
+    /// The compression for Raft append messages over 4 KiB. It is used only between members that have the same setting. `None` disables
+    /// compression.
     pub compress: Option<Compression>,
 }

@@ -13,7 +13,7 @@
 //! | `threads/` | runs Raft, writes the log, applies entries |
 //! | `report/` | status and metrics |
 //!
-//! Imports point down this table. `answers.rs` answers the calls of other members.
+//! A folder imports only from the folders below it in this table. `answers.rs` handles RPCs from other members.
 mod agreement;
 mod answers;
 mod clock;

@@ -1,4 +1,4 @@
-//! How the program is notified of what the cluster has agreed on.
+//! Callbacks that notify the application of changes that the cluster has committed.
 use bytes::Bytes;
 
 use crate::catalogue::{Event, PurgeScope};
@@ -11,13 +11,13 @@ use crate::transfer::{ChunkSource, UnloggedSource};
 pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     /// Reports an event, with its log index.
     fn event(&self, index: u64, event: &Event);
-    /// Called before a purge is applied on this node. Must durably remove all matching data that the node stores outside the catalogue. May
-    /// block.
+    /// Called before a purge is applied on this node. Must durably remove all matching data that the replicated catalogue does not track,
+    /// such as cached responses. May block.
     fn purging(&self, index: u64, scope: PurgeScope, value: &str) {
         let _ = (index, scope, value);
     }
-    /// Called when a soft purge ([`crate::Cluster::purge_softly`]) is about to be applied. Must remove matching data stored outside the
-    /// catalogue, or mark it as stale.
+    /// Called before a soft purge ([`crate::Cluster::purge_softly`]) is applied. Must remove, or mark as stale, all matching data that the
+    /// replicated catalogue does not track, such as cached responses.
     #[doc(hidden)]
     fn purging_softly(&self, index: u64, scope: PurgeScope, value: &str) {
         self.purging(index, scope, value);
@@ -34,7 +34,8 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     fn skipping(&self, index: u64) {
         let _ = index;
     }
-    /// Whether the node stores, or is about to store, data for `key` outside the catalogue. Called on a runtime thread.
+    /// Whether this node has, or is about to store, data for `key` that the replicated catalogue does not track, such as a cached response.
+    /// Called on a Tokio runtime thread.
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
         let _ = key;
         Box::pin(std::future::ready(false))

@@ -63,7 +63,8 @@ impl Transfers {
         Ok(digest)
     }
 
-    /// Fetches up to `len` bytes of an object from `peer`, starting at `offset`. `sort` selects the concurrency limit that applies.
+    /// Fetches up to `len` bytes of an object from `peer`, starting at `offset`. `sort` is the kind of transfer; each kind has its own
+    /// concurrency limit.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] when the peer has not got it, [`ClusterError::Unreachable`], [`ClusterError::Timeout`].
@@ -135,7 +136,7 @@ impl Transfers {
         let permit = self.network.transfer_permit(peer, sort).await?;
         let connection = Box::pin(self.network.open_bulk(peer)).await?;
         let unreachable = |reason: String| ClusterError::Unreachable { peer, reason };
-        // Waits while the peer still serves earlier transfers.
+        // Opening a stream can wait while the peer is still serving earlier transfers, so it needs a timeout.
         let opened = tokio::time::timeout(PROGRESS_TIMEOUT, connection.open_bi()).await;
         let opened =
             opened.map_err(|_| unreachable(format!("no stream within {PROGRESS_TIMEOUT:?}")))?;
@@ -160,12 +161,12 @@ impl Transfers {
             tokio::pin!(answer);
             tokio::select! {
                 biased;
-                // The peer has answered early: it has no room, or found an error.
+                // An answer before the body is fully sent means that the peer has no room or found an error.
                 answer = &mut answer => Err(Some(answer)),
                 sent = sender.send_body(source) => match sent {
                     Ok(trailer) => Ok(trailer),
                     Err(error @ ClusterError::Store(_)) => return Err(error),
-                    // The peer has stopped reading and may send the reason.
+                    // The write failed because the peer has stopped reading. Wait for its answer, which may give the reason.
                     Err(error) => match tokio::time::timeout(PROGRESS_TIMEOUT, answer).await {
                         Ok(Ok(part)) => Err(Some(Ok(part))),
                         _ => return Err(attribute_to_peer(peer, error)),
@@ -176,7 +177,7 @@ impl Transfers {
         let (trailer, answer) = match sent {
             Ok(trailer) => {
                 sender.finish();
-                // The peer needs time to make the object durable.
+                // Allow a longer timeout, because the peer must make the object durable before it answers.
                 (Some(trailer), receiver.next(PROGRESS_TIMEOUT * 3).await)
             }
             Err(answer) => (None, answer.unwrap_or_else(|| Err(invalid(&"no answer")))),
@@ -243,7 +244,7 @@ pub struct Pull<About> {
     hasher: Option<BackgroundHasher<Sha256>>,
     /// The trailer that follows the body, once it has arrived. The body's last bytes may still be waiting to be hashed.
     trailer: Option<Trailer>,
-    /// The transfer's permit. Released at the end of the body, because the `Pull` may be kept for long after that.
+    /// The transfer's concurrency permit. It is released at the end of the body, because the caller may keep the `Pull` for much longer.
     permit: Option<OwnedSemaphorePermit>,
 }
 

@@ -1,8 +1,8 @@
 //! Transfers objects and snapshots between members, outside the Raft log. Each transfer uses a separate QUIC stream for bulk data.
 //!
-//! A chunk is sent from a pooled buffer that the store has filled, by reference into QUIC's packets, which are encrypted. The receiver
-//! gathers it once, into a pooled buffer that is passed to the store unchanged. Every chunk is checked when it arrives, and the whole body
-//! at its end. Nothing counts as stored before that.
+//! The sender's store reads each chunk into a pooled buffer, which QUIC takes by reference and encrypts into packets. The receiver
+//! reassembles the chunk with one copy, into a pooled buffer that goes to its store unchanged. Every chunk is verified on arrival, and the
+//! whole body at its end. Only then does the body count as stored.
 mod client;
 mod parts;
 mod server;

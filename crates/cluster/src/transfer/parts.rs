@@ -1,4 +1,5 @@
-//! The frames of a transfer, without I/O. They are read from pieces of any length, and gathered once.
+//! Encodes and parses the frames of a transfer, without I/O. Input may arrive in pieces of any length, and a payload is copied at most
+//! once.
 //!
 //! ```text
 //! who opens the stream          the other side
@@ -44,7 +45,7 @@ pub(crate) fn encode_heartbeat(out: &mut Segments) -> Result<(), WireError> {
 pub(crate) enum TransferFrame {
     /// The request that opens a transfer, or the trailer (length and digest) that follows a body.
     Request(Bytes),
-    /// An answer.
+    /// The peer's encoded response to a transfer request.
     Response(Bytes),
     /// A piece of the body.
     Chunk(Bytes),
@@ -64,9 +65,9 @@ enum State {
 /// their copied bytes are counted separately.
 #[derive(Debug)]
 enum Gather {
-    /// A chunk, in a buffer of the pool.
+    /// The payload of a body chunk, collected in a pooled buffer.
     Body(ZeroCopyBuffer),
-    /// The payload of any other frame, which has `len` bytes when it is complete.
+    /// The payload of a request, response or trailer. `len` is its expected total length.
     Talk { bytes: Vec<u8>, len: usize },
 }
 

@@ -29,7 +29,7 @@ pub trait SnapshotStore: fmt::Debug + Send + Sync + 'static {
     fn open(&self, index: u64) -> BoxFuture<'_, Result<Option<OpenSnapshot>, StoreError>>;
 }
 
-/// Provides the attributes of objects that other members send.
+/// Fetches the attributes (opaque metadata stored with the body) of objects that other members send to this node.
 pub trait AttributeSource: fmt::Debug + Send + Sync + 'static {
     /// Fetches the attributes of an object that `peer` is sending. The result is empty if the peer has no attributes for the object.
     fn of(&self, peer: RaftId, object: ObjectId) -> BoxFuture<'_, Result<Bytes, ClusterError>>;
@@ -96,7 +96,7 @@ impl TransferServer {
         }
     }
 
-    /// Stores received objects with the attributes that `source` provides.
+    /// Makes the server fetch each received object's attributes (opaque metadata) from `source`, and store them with the body.
     #[must_use]
     pub fn with_attributes(self, source: Arc<dyn AttributeSource>) -> Self {
         Self { attributes: Some(source), ..self }

@@ -18,7 +18,7 @@ pub trait ChunkSource: Send {
         false
     }
 
-    /// SHA-256 of all bytes, called after the last chunk. Returns `None` if the receiver needs no digest of this source.
+    /// Returns the SHA-256 of all chunks. Called after the last chunk. Returns `None` if the receiver needs no digest, as for a byte range.
     fn digest(&self) -> Option<[u8; 32]> {
         None
     }

@@ -1,4 +1,4 @@
-//! The two directions of a transfer's stream. A direction without progress is given up after a timeout.
+//! The sending and receiving halves of a transfer's QUIC stream. Each half times out if it makes no progress.
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -156,7 +156,7 @@ pub(crate) struct TransferSender {
 impl Drop for TransferSender {
     fn drop(&mut self) {
         if !self.finished {
-            // If this fails, the connection is lost, and the receiver learns it from that.
+            // The reset fails only if the connection is lost, which the receiver notices anyway.
             let _ = self.stream.reset(ABORT_CODE);
         }
     }
@@ -192,7 +192,8 @@ impl TransferSender {
         Ok(self.seq)
     }
 
-    /// Waits for `future` and sends heartbeats meanwhile. Bytes in `out` are sent before any wait.
+    /// Awaits `future`, and sends heartbeats meanwhile so that the receiver does not time out. If `future` is not ready at once, the
+    /// buffered frames are flushed first.
     async fn wait_with_heartbeats<T>(
         &mut self,
         mut future: BoxFuture<'_, T>,
@@ -212,7 +213,8 @@ impl TransferSender {
         }
     }
 
-    /// Sends the frames in `out`, a whole body, and its trailer. If the source fails, the receiver is notified that the body is incomplete.
+    /// Sends any buffered frames, then the whole body from `source`, then a trailer with the length and digest. If the source fails, the
+    /// receiver is notified that the body is incomplete.
     pub(crate) async fn send_body(
         &mut self,
         source: &mut dyn ChunkSource,
@@ -260,7 +262,7 @@ impl TransferSender {
 }
 
 fn stream_error(error: &dyn std::fmt::Display) -> ClusterError {
-    // The caller adds the peer to the error.
+    // The peer's ID is not known here. `attribute_to_peer` adds it to the error later.
     ClusterError::Wire(WireError::Invalid {
         what: "a transfer's stream",
         reason: error.to_string(),

@@ -1,4 +1,4 @@
-//! The messages of a transfer besides the chunks.
+//! The control messages of a transfer: the request, the response and the trailer.
 use bytes::Bytes;
 use rkyv::rancor::Failure;
 use straightway_wire::{MessageHeader, MessageType, Segments, encode_frame};
@@ -31,9 +31,9 @@ pub(crate) enum TransferRequest {
 pub(crate) enum TransferAnswer {
     /// The object was stored. `digest` is its SHA-256.
     Stored { digest: [u8; 32] },
-    /// The object follows.
+    /// The object was found, and its body follows on the stream.
     Found { info: ObjectInfo },
-    /// The snapshot follows.
+    /// The snapshot was found, and its data follows on the stream.
     FoundSnapshot { mark: SnapshotMark },
     /// The responding member does not have the requested data.
     Missing,
@@ -41,7 +41,7 @@ pub(crate) enum TransferAnswer {
     Full { len: Option<u64> },
     /// The received body does not match its declared length or digest.
     Digest,
-    /// The request failed.
+    /// The request failed. `words` is the error message.
     Failed { words: String },
 }
 

@@ -1,4 +1,4 @@
-//! Requests of this node that only the leader can answer, whichever member that is: changes, linearizable reads and confirmed purges.
+//! Sends this node's requests to the current Raft leader: proposals, linearizable reads and confirmations of purges.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,7 +36,8 @@ pub(crate) struct LeaderClient {
     releases: Releases,
 }
 
-/// Lets concurrent removals and purges share one RPC that asks the leader to confirm that no member still serves the removed objects.
+/// Batches requests for a release: the leader's confirmation that no member still serves removed objects. Concurrent removals and purges
+/// share one RPC.
 #[derive(Debug, Default)]
 struct Releases {
     /// The highest log index for which a removal or purge has requested the leader's confirmation.
@@ -83,8 +84,8 @@ impl LeaderClient {
         self.propose_and_wait(op, attachment, |request| request).await
     }
 
-    /// Proposes `op` as a soft purge, which marks cached data as stale, and waits until it is applied on this node. The state machine
-    /// rejects the command by design, so stored objects are unaffected.
+    /// Proposes `op` as a soft purge, which marks cached responses as stale, and waits until it is applied on this node. The command has a
+    /// special request ID that the state machine always rejects, so objects in the replicated catalogue are not removed.
     pub(crate) async fn propose_soft_purge(&self, op: Op) -> Result<SettledCommand, ClusterError> {
         self.propose_and_wait(op, &[], to_soft_purge_id).await
     }
@@ -162,7 +163,8 @@ impl LeaderClient {
         }
     }
 
-    /// Asks the leader for the index that a linearizable read must wait for, then waits until it is applied here.
+    /// Makes the next local read linearizable: asks the leader for its read index, and waits until this node has applied the log up to that
+    /// index. Returns the index, or fails after the timeout `patience`.
     pub(crate) async fn read_barrier(&self, patience: Duration) -> Result<u64, ClusterError> {
         let deadline = Instant::now() + patience;
         loop {
@@ -193,7 +195,7 @@ impl LeaderClient {
         }
     }
 
-    /// Waits until the state machine of this node has everything through `index`.
+    /// Waits until this node has applied the log up to and including `index`. Fails if `deadline` passes first.
     async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ClusterError> {
         let mut applied = self.peers.catalogue.applied_watch();
         let begun = Instant::now();
@@ -281,7 +283,7 @@ impl std::fmt::Display for Leader {
     }
 }
 
-/// Forgets a command when its caller stops waiting.
+/// A guard that unregisters a pending command on drop, when the proposer stops waiting for the outcome.
 struct GiveUp<'a> {
     pending: &'a PendingCommands,
     request: RequestId,

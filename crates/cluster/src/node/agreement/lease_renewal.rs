@@ -1,4 +1,4 @@
-//! Renews this member's serve lease, and reports removals to the leader at once.
+//! Renews the lease that lets this member serve reads locally, and tells the leader as soon as this member has applied a removal.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::lease::ServeLease;
 use crate::timer::sleep_until_next_period;
 
-/// The timeout of a lease request. A later response would leave too little of the lease. Requests may overlap, because latency between
-/// members can be high.
+/// The timeout of a lease request. A lease that arrived later would be too close to its expiry to be useful. The next request may start
+/// before this timeout, because latency between members can be high.
 const LEASE_REQUEST_TIMEOUT: Duration = LENGTH.saturating_sub(ASK_EVERY);
 /// Maximum number of concurrent lease requests.
 const MAX_CONCURRENT_REQUESTS: usize = 3;
@@ -21,7 +21,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 3;
 /// Periodically renews the lease that lets this member serve reads locally, until the node stops.
 pub(crate) async fn renew_periodically(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     let Some(mut leaders) = client.upgrade().map(|client| client.progress.watch()) else { return };
-    // The first request does not wait.
+    // Simulate a leader change, so that the loop sends the first request at once.
     leaders.mark_changed();
     let mut asks = JoinSet::new();
     loop {

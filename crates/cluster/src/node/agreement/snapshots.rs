@@ -1,4 +1,4 @@
-//! Snapshots between members. Raft is notified when one has arrived completely.
+//! Transfers snapshots between members. Raft is notified only when a snapshot has arrived completely.
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use crate::node::threads::inbox::{DriverInput, InboxSender};
 use crate::store::{BoxFuture, StoreError};
 use crate::transfer::{ChunkSource, SnapshotMark, SnapshotStore, Transfers};
 
-/// Provides snapshots for peers: the catalogue at the moment of the request.
+/// Serves snapshots to peers. Each snapshot captures the catalogue (the replicated state) at the moment of the request.
 pub(crate) struct SnapshotProvider {
     pub(crate) tasks: Sender<ApplierTask>,
 }
@@ -40,7 +40,7 @@ impl SnapshotStore for SnapshotProvider {
                 .map_err(|error| store_error("freezing the catalogue", error))?;
             let mark = writer.mark();
             if mark.index < index {
-                // The offer was made when `index` was applied. After a restart, this node may be behind it.
+                // This node had applied `index` when it offered the snapshot, but a restart can leave it behind that index.
                 return Ok(None);
             }
             let mark = SnapshotMark { index: mark.index, term: mark.term, len: None };
@@ -63,7 +63,7 @@ fn freeze(tasks: &Sender<ApplierTask>) -> Result<SnapshotWriter, ClusterError> {
     frozen.recv().map_err(|_| stopped())?
 }
 
-/// Reads a snapshot on threads that may block.
+/// Streams a snapshot as chunks, which the `SnapshotWriter` produces on blocking threads. Holds `None` once the stream has ended.
 struct Chunks(Option<SnapshotWriter>);
 
 impl ChunkSource for Chunks {
@@ -97,7 +97,8 @@ pub(crate) async fn fetch(fetcher: Weak<SnapshotFetcher>, message: Message) {
     let Some(fetcher) = fetcher.upgrade() else { return };
     let peer = message.from;
     let index = message.get_snapshot().get_metadata().index;
-    // On a task of its own, so that Raft's thread is notified of the end even after a panic, and may begin another fetch.
+    // Fetch on a separate task to catch panics. The Raft thread must always learn that the fetch has ended, or it would never start
+    // another.
     let pulling = tokio::spawn(pull(fetcher.clone(), peer, index)).await;
     let fetched = pulling.unwrap_or_else(|error| {
         Err(ClusterError::Catalogue { act: "received", reason: error.to_string() })
@@ -112,7 +113,7 @@ pub(crate) async fn fetch(fetcher: Weak<SnapshotFetcher>, message: Message) {
             None
         }
     };
-    // There is one fetch at a time, so there will be room.
+    // Retry while the Raft thread's queue is full. Only one snapshot is fetched at a time, so these retries cannot pile up.
     let mut input = DriverInput::Snapshot(Box::new((message, verified)));
     while let Err(back) = fetcher.letterbox.try_put(input) {
         let Some(back) = back else { return };

@@ -22,7 +22,8 @@ pub(super) struct Announcement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum JoinStage {
-    /// The node has not joined a cluster. `vote` is the key of the node that it wants to found the cluster, chosen by highest `priority`.
+    /// The node has not joined a cluster. New nodes elect the node with the highest `priority` to create the cluster. `vote` is the public
+    /// key of this node's choice, if any.
     New { priority: u64, vote: Option<PublicKeyBytes> },
     /// The node is a cluster member. `admits` is true once it has started and can reach a majority, so that other nodes can join through
     /// it.

@@ -1,8 +1,8 @@
 //! Whether a new node founds a cluster, joins one, or waits. No I/O.
 //!
-//! A majority of new nodes is not enough to found, because the silent one may have the only copy of everything. So every name must
-//! answer, each with another new node, and all must vote for the same founder. The votes keep two nodes from founding at once if their
-//! lists differ, or if a node is replaced meanwhile.
+//! A majority of new nodes is not enough to create a cluster, because an unresponsive node may have the only copy of all data. So every
+//! name in the peer list must lead to a different new node, and all must vote for the same founder. The votes prevent two founders if the
+//! nodes' lists differ, or if a node is replaced meanwhile.
 use super::announcement::{GreetingRound, JoinStage, NameStatus, PublicKeyBytes};
 use crate::ids::{ClusterId, NodeKey};
 use crate::net::TicketMember;
@@ -14,7 +14,7 @@ pub(super) enum DiscoveryStep {
     Found,
     /// Join this cluster by asking these members.
     Join(ClusterId, Vec<TicketMember>),
-    /// Vote for the node with this key to found the cluster, then contact the peers again.
+    /// Vote for the node with this public key as the cluster's founder, then contact the peers again.
     Vote(PublicKeyBytes),
     /// Wait, for this reason.
     Wait(&'static str),
@@ -69,8 +69,8 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
     }
 }
 
-/// Whether this node's cluster secret is wrong. A single mismatch does not show which side is wrong. So this requires that a member, or
-/// every other node, rejects the secret, and that no other node shares it.
+/// Whether this node's cluster secret is wrong. A single mismatch does not show which side is wrong, so two conditions must hold. The
+/// secret must be rejected by an existing member or by all other nodes, and no other node may accept it.
 fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
     let by_member = round
         .0

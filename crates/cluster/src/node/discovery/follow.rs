@@ -1,8 +1,9 @@
 //! Discovery in a running member: contacts disconnected peers, and registers this member's host name from the peer list.
 //!
-//! A node that has lost its data folder joins as a new member. Its former self would count as a voter that is down, so the next restart
-//! would cost the majority. Therefore a member first records its name as a claim, and owns it once it has removed the earlier holders. A
-//! member whose name changes later removes none, because stale DNS may lead another member's name to it.
+//! A node that has lost its data folder joins as a new member. Its old member ID would still count as a voter that is down, so the next
+//! restart of a node would lose the majority. A new member therefore registers its host name provisionally, removes earlier members with
+//! that name, and then makes the name final. A member whose name changes later removes no members, because stale DNS may point another
+//! member's name at it.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ use crate::node::peers::directory::peer_name_of;
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Every Nth discovery round contacts the whole peer list, even if no member is missing.
 const FULL_ROUND_EVERY: u64 = 30;
-/// Number of consecutive discovery rounds that the previous owner of this node's host name must miss before it is removed. One round is not
-/// enough, because this node may still be connecting.
+/// A node that rejoins as a new member removes the old member with the same host name after this many consecutive discovery rounds without
+/// a response. One round is not enough, because the node may still be connecting.
 const MAX_SILENT_ROUNDS: u32 = 4;
-/// The suffix on a host name that a node is still taking over from a lost member. If that node is lost too, the suffix tells its
-/// replacement to remove both members.
+/// Marks a registered host name as provisional, as in `cache-1:8082?`, while a new member removes the dead member that had the name. If the
+/// new member dies too, its replacement finds both under the name and removes them.
 const TAKEOVER_SUFFIX: char = '?';
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -83,15 +84,15 @@ fn members_with_name(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
     members
 }
 
-/// Finds this node's name in the peer list. If the list contains the node's host name, as for a Kubernetes pod, only that name counts. Any
-/// other name that reaches the node is then a stale DNS record.
+/// Returns the name in the peer list that leads to this node. If the list contains the node's own host name, as for a Kubernetes pod, only
+/// that name is accepted. Another name could then reach the node only through a stale DNS record.
 fn find_local_name<'a>(node: &Node, round: &'a GreetingRound) -> Option<&'a PeerName> {
     let is_listed = round.0.iter().any(|(name, _)| name.matches_host(&node.name));
     round.name_of(&node.admission.key.0).filter(|name| !is_listed || name.matches_host(&node.name))
 }
 
-/// Registers `name` for this node, first removing previous owners that have been unreachable for long enough. Returns the updated
-/// `silent_rounds`, the number of consecutive rounds without a response from them.
+/// Registers the host name `name` for this node. Older members with the same name are removed first, once they have been unreachable for
+/// long enough. `silent_rounds` counts the consecutive discovery rounds that they have missed. Returns the updated count.
 async fn register_name(
     node: &Node,
     name: &PeerName,

@@ -1,4 +1,4 @@
-//! Greets the peers, and answers their greetings.
+//! Runs discovery handshakes (greetings) with the peers, as both client and server.
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Greeter {
             Ok(addresses) => addresses,
             Err(error) => return NameStatus::Nothing(format!("is not in DNS ({error})")),
         };
-        // Debian resolves a machine's own name to loopback.
+        // Replace loopback addresses with this node's listen address, because Debian resolves a machine's own name to loopback.
         if !self.listen.is_loopback() && !self.listen.is_unspecified() {
             addresses
                 .iter_mut()
@@ -148,8 +148,8 @@ impl Greeter {
         Announcement { key: self.key, addresses: self.addresses.clone(), stage }
     }
 
-    /// Passes the addresses from a peer's discovery handshake to the network. Both sides do this, so they can reconnect even if only one
-    /// side's DNS record is current.
+    /// Gives the network layer the addresses that a peer announced in a discovery handshake. Both sides of a handshake do this, so two
+    /// nodes can reconnect even if only one has a current DNS record.
     fn hint_addresses(&self, other: &Announcement) {
         if let Some(node) = self.node.upgrade() {
             node.peers.network.hint(&NodeKey(other.key), &other.addresses);

@@ -1,4 +1,4 @@
-//! The names of the peers, and their addresses at the moment.
+//! Parses the host names in the peer list, and resolves them to their current addresses.
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl PeerName {
             Some((host, port)) => (host, port.parse().ok()?),
             None => (text, DEFAULT_PORT),
         };
-        // Compose allows underscores.
+        // Accept underscores, because Docker Compose allows them in host names.
         let is_label = |label: &str| {
             !label.is_empty()
                 && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
@@ -100,7 +100,7 @@ impl PeerList {
     pub fn new(mut names: Vec<PeerName>, secret: ClusterSecret) -> Result<Self, ClusterError> {
         names.sort_by_cached_key(ToString::to_string);
         names.dedup_by_key(|name| name.to_string());
-        // One name for all nodes would not tell a node that is alone whether others exist.
+        // Require a separate name for each node. With one shared name, an isolated node could not tell whether other nodes exist.
         if !(2..=MEMBERS).contains(&names.len()) {
             let what = format!(
                 "needs 2 to {MEMBERS} names and has {}; list one name for each node, this one included",
@@ -126,7 +126,8 @@ impl PeerList {
         ports.next().filter(|first| ports.all(|port| port == *first)).unwrap_or(DEFAULT_PORT)
     }
 
-    /// Finds the local IP address that routes to the peers. Falls back to the route to `former` if DNS gives no usable result.
+    /// Finds the local IP address that routes to the peers. If DNS gives no usable result, uses the route to `former`, this node's listen
+    /// address from its previous run.
     pub(super) async fn local_ip(&self, former: Option<SocketAddr>) -> Option<IpAddr> {
         let lookup = |name: PeerName| async move { name.resolve().await.ok()?.first().copied() };
         let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();
@@ -140,7 +141,8 @@ impl PeerList {
                 source => sources.extend(source),
             }
         }
-        // Debian resolves a machine's own name to loopback, which only serves if all peers are there.
+        // Choose loopback only if all peers resolve to it. One loopback result proves nothing, because Debian resolves a machine's own name
+        // to loopback.
         let is_complete = sources.len() == self.names.len();
         let best = sources.into_iter().min_by_key(|source| (source.is_loopback(), *source));
         best.filter(|source| is_complete || !source.is_loopback())

@@ -40,11 +40,11 @@ pub struct PeerDiscovery {
 }
 
 impl PeerDiscovery {
-    /// Starts a member that finds its peers through `list`. A new node without a ticket waits for its peers, then joins their cluster or
-    /// founds one. The node with the highest `priority` is the founder. An `Err` priority ranks lowest, and that error is returned if this
-    /// node would have to be the founder.
+    /// Starts a member that finds its peers through `list`. A new node without a join ticket waits for its peers, then joins their cluster.
+    /// If all nodes are new, the one with the highest `priority` creates the cluster. Pass an `Err` as `priority` if this node must not
+    /// create it. The node then ranks lowest, and fails with that error if it is still chosen.
     ///
-    /// Cancel-safe: the next start goes on from the data folder.
+    /// Cancel-safe: the next start resumes from the state in the data folder.
     ///
     /// # Errors
     /// Also [`ClusterError::Config`] if the peers refuse the secret.
@@ -72,7 +72,8 @@ impl PeerDiscovery {
             let identity = Identity::open(&config.data_dir)?;
             let configured = config.listen.ip();
             config.listen = listen_address(&list, &config, &identity).await;
-            // On all addresses if it may, because DNS may give the peers another IP family than the one that QUIC uses.
+            // Try the configured IP first, which may be a wildcard. DNS may send peers to a different IP family than the one that QUIC
+            // uses.
             let choices = [SocketAddr::new(configured, config.listen.port()), config.listen];
             let listener = TcpListener::bind(&choices[..]).await.map_err(|error| ClusterError::Config {
                 what: format!("cannot listen for the cluster on {} (TCP): {error}; free that port, or name another with --cluster-listen", config.listen),
@@ -130,12 +131,13 @@ impl PeerDiscovery {
         })
     }
 
-    /// Starts admitting nodes that know the cluster secret. Then waits up to 30 seconds until the cluster can lose another voter and keep
-    /// its majority, because a rolling restart stops the next node as soon as this node is ready.
+    /// Starts admitting nodes that know the cluster secret. Then waits up to 30 seconds until the cluster could lose a voter and keep its
+    /// majority. The wait protects rolling restarts, which stop the next node as soon as this node is ready.
     pub async fn admit_peers(self) {
         let Some(node) = self.greeter.node.upgrade() else { return };
         node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket_secret());
-        // Decided by the name, because a new member may have been restarted.
+        // A new member gets the longer timeout. It counts as new until it has registered its host name, because it may have restarted since
+        // it joined.
         let deadline = Instant::now()
             + if lacks_name(&node) || node.peers.by_distance().is_empty() {
                 FIRST_SETTLE_TIMEOUT

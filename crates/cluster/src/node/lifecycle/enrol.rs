@@ -16,7 +16,7 @@ use crate::node::threads::log_writer::first_hard_state;
 
 /// The default port of the cluster listener.
 pub(crate) const DEFAULT_PORT: u16 = 8082;
-/// The number of a cluster's first member.
+/// The Raft ID of the member that creates a cluster.
 const FIRST_MEMBER_ID: RaftId = 1;
 /// The subfolder of the data folder that holds the Raft log.
 pub(crate) const LOG_DIR: &str = "log";
@@ -105,7 +105,7 @@ pub(crate) fn mesh_addresses(
     Ok(config.advertise.iter().map(|address| SocketAddr::new(address.ip(), bound.port())).collect())
 }
 
-/// The description that a node gives of itself.
+/// The name and addresses that this node publishes to the other members.
 pub(crate) struct NodeDescription {
     pub(crate) name: String,
     pub(crate) addresses: Vec<SocketAddr>,
@@ -117,8 +117,8 @@ pub(crate) fn to_strings(addresses: &[SocketAddr]) -> Vec<String> {
     addresses.iter().map(ToString::to_string).collect()
 }
 
-/// Founds a new cluster, or joins the cluster in the configured ticket. Safe to repeat after a crash: the log ID and listen address are
-/// saved first, so a cluster that has already admitted this node recognises it.
+/// Creates a new cluster, or joins the cluster named in the configured ticket. Safe to repeat after a crash: the storage ID and listen
+/// address are saved first, so a cluster that has already admitted this node recognises it.
 pub(crate) async fn enrol(
     config: &ClusterConfig,
     listen: SocketAddr,
@@ -171,7 +171,7 @@ pub(crate) async fn enrol(
             (answer.cluster, answer.raft_id, answer.members)
         }
     };
-    // Written last: without this record, the next start begins again.
+    // Record the membership last. If the node crashes before this write, the next start repeats the enrolment.
     identity.update(|record| {
         record.cluster = Some(cluster);
         record.raft_id = raft_id;

@@ -65,8 +65,8 @@ use crate::transfer::{TransferServer, Transfers};
 
 /// Maximum number of messages of peers that may wait between the network and Raft's thread.
 const INBOUND_QUEUE_CAPACITY: usize = 256;
-/// Capacity of the task queue of the thread that applies committed entries. Normally, batches of entries take only a few slots
-/// (`MAX_QUEUED_BATCHES` in `driver/feeding.rs`).
+/// Capacity of the task queue of the thread that applies committed entries. Batches of entries normally occupy at most `MAX_QUEUED_BATCHES`
+/// slots, which leaves the rest for other tasks, such as snapshots.
 const APPLIER_QUEUE_CAPACITY: usize = 256;
 /// Maximum number of puts that continue to replicate in the background after they have returned.
 const MAX_BACKGROUND_PUTS: usize = 1024;
@@ -140,7 +140,8 @@ struct Parts {
     storage: RaftStorage,
 }
 
-/// Opens catalogue and log.
+/// Opens and recovers the catalogue (the Raft state machine) and the Raft log in the data folder. Fails if they do not match each other or
+/// `identity`.
 fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterError> {
     let record = identity.record();
     let (Some(cluster), Some(storage)) = (record.cluster, record.storage) else {
@@ -166,7 +167,7 @@ fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterErr
     }
     let mark = catalogue.mark();
     let applied = mark.index;
-    // A catalogue without members is empty.
+    // A catalogue without members has applied nothing yet, so it has no log position to recover from.
     let mark = if mark.conf_state.is_empty() { None } else { Some(mark.decode()?) };
     if let Some(mark) = &mark {
         installing::finish(&config.data_dir, mark, &mut log, &mut recovered)?;
@@ -184,11 +185,12 @@ fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterErr
     Ok(Parts { catalogue, log, storage })
 }
 
-/// The inputs from which a node is built, besides its recovered [`Parts`].
+/// The configuration, sockets and callbacks from which a node is built. The state recovered from the disk is passed separately, as
+/// [`Parts`].
 struct Plan {
     config: ClusterConfig,
     listen: SocketAddr,
-    /// Reserves the address `listen` until the network takes it.
+    /// A placeholder socket that keeps the `listen` address bound until the QUIC endpoint is ready to bind it.
     reserved: UdpSocket,
     me: NodeDescription,
     mesh: UdpSocket,
@@ -214,7 +216,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let (job_sender, jobs) = crossbeam_channel::bounded(LOG_QUEUE_CAPACITY);
     let (inbound_sender, inbound) = mpsc::channel(INBOUND_QUEUE_CAPACITY);
 
-    // The network answers peers with the help of parts that are built after it.
+    // The network's request handlers need components that are built after the network, so these references are set later.
     let later_node = DeferredWeak::default();
     let later_admission = DeferredWeak::default();
     let later_attributes = DeferredWeak::default();
@@ -229,7 +231,8 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         join: Arc::new(JoinHandler(later_admission.clone())),
     };
     let known = member_addresses(&catalogue);
-    // Before the first snapshot has arrived, the catalogue has no members. The member that sends it must be let in.
+    // A new node's catalogue has no members until the first snapshot arrives. Use the member list saved when it joined, so that the
+    // snapshot's sender can connect.
     let known = if known.is_empty() { record.members.clone() } else { known };
     let node = LocalNode {
         cluster,
@@ -269,7 +272,8 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     lease_table.scanned(applied);
 
     let progress = Arc::new(RaftProgress::new());
-    // Raft's thread publishes this later, but the number of copies that a put needs depends on it from the start.
+    // Publish the membership now, without waiting for the Raft thread, because the number of copies that a put needs depends on it from the
+    // start.
     progress.set_detail(ProgressDetail {
         conf_state,
         commit_index: applied,

@@ -16,9 +16,9 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Stops the member: hands leadership over if it can, then closes connections, log and catalogue. Changes and reads that are still in
-    /// progress fail with [`ClusterError::Stopped`], and transfers as their connections end. It is then not known whether such a change
-    /// took effect.
+    /// Stops the member: transfers leadership if possible, then closes the connections, the log and the catalogue. Changes and reads in
+    /// progress fail with [`ClusterError::Stopped`], and an interrupted change may or may not have taken effect. Object transfers fail when
+    /// their connections close.
     pub async fn stop(&self) {
         self.stop_boxed().await;
     }
@@ -36,7 +36,7 @@ impl Cluster {
             node.lease.holder.lock().revoke();
             node.peers.mesh.stop();
             drop(node.beacons.lock().take());
-            // Raft's thread first, because it feeds the others.
+            // Stop the Raft thread first, because it sends work to the other two threads.
             while matches!(
                 node.leader.letterbox.put(DriverInput::Stop),
                 Err(ClusterError::Busy { .. })

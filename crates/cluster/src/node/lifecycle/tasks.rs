@@ -1,4 +1,4 @@
-//! Background tasks of a member, beside its threads.
+//! The async background tasks of a member.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
             Inbound::Raft { peer, lane, mut message, frame_bytes, held } => {
                 node.removal.record_message(peer);
                 let copied = detach(message.mut_entries(), frame_bytes);
-                // Copied entries keep nothing of the frame in memory.
+                // If `detach` copied the entries, they no longer keep the frame in memory, so only the copied bytes count against the
+                // queue's limit.
                 let bytes = if copied > 0 { copied } else { frame_bytes };
                 let mut arrived = PeerInput::Raft { lane, message, held };
                 while let Err(back) = node.leader.letterbox.put_peer_input(arrived, bytes) {
@@ -39,13 +40,14 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
                 }
             }
             Inbound::Unreachable { peer } => {
-                // This may be dropped, because Raft probes the peer again anyway.
+                // Drop the report if the queue is full. Raft probes the peer again anyway.
                 let _ = node.leader.letterbox.put_peer_input(PeerInput::Unreachable(peer), 0);
             }
             Inbound::Reachable { .. } => node.peers.mesh.refresh_secrets(&node.peers.network),
             Inbound::Refused { peer, code, reason } => {
                 tracing::warn!(peer, ?code, reason, "a member refuses this node");
-                // A refusal by one member is not enough, because that member may have just restarted, or lie.
+                // Only record the refusal. One member's refusal does not prove that this node was removed, because that member may have
+                // just restarted, or may lie.
                 if matches!(code, CloseCode::Removed | CloseCode::NotAMember) {
                     node.removal.record_refusal(peer);
                 }
@@ -54,7 +56,8 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
     }
 }
 
-/// Periodically passes each new connection's shared secret to the heartbeat mesh, and disconnects unresponsive peers.
+/// Periodically disconnects unresponsive peers, and refreshes the secrets that authenticate UDP heartbeats. Each secret is derived from the
+/// current connection to the peer.
 pub(crate) async fn watch_connections(peers: Weak<Peers>) {
     loop {
         sleep_until_next_period(silence::CHECK_INTERVAL).await;
@@ -73,12 +76,12 @@ pub(crate) async fn notify_leader_changes(
     let mut reported = (0, 0);
     loop {
         let now = *leaders.borrow_and_update();
-        // Between two leaders, `leader` is 0.
+        // A `leader` of 0 means that no leader is known, which is not reported.
         if now.leader != 0 && reported != (now.term, now.leader) {
             reported = (now.term, now.leader);
             observer.leader(now.term, now.leader);
         }
-        // The node has ended.
+        // The channel closes when the node has stopped.
         if leaders.changed().await.is_err() {
             return;
         }
@@ -90,7 +93,8 @@ pub(crate) async fn notify_leader_changes(
 pub(crate) async fn sync_description(leader: Weak<LeaderClient>, me: NodeDescription) {
     loop {
         let Some(leader) = leader.upgrade() else { return };
-        // Without the barrier, the correction could drop a peer name that this node has yet to apply.
+        // Catch up with the leader before building the update. An update based on a stale catalogue could erase this node's registered host
+        // name.
         if description_update(&leader.peers, &me).is_some()
             && leader.read_barrier(BARRIER_TIMEOUT).await.is_ok()
             && let Some(changed) = description_update(&leader.peers, &me)

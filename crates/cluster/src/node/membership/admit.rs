@@ -1,4 +1,4 @@
-//! How the cluster admits a node: by a ticket that a member issued and that the log has, or by the cluster secret.
+//! Admits nodes to the cluster. A node needs either a join ticket that is recorded in the Raft log, or the cluster secret.
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use crate::store::BoxFuture;
 
 /// How long a request to join waits for a leader. The node that joins gives up after ten seconds, and may ask again.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The size of a newly formed cluster. A voter ticket issued in a smaller cluster admits enough nodes to reach this size.
+/// The number of members that one voter ticket can bring a new cluster up to. Once the cluster has this size, each voter ticket admits one
+/// node.
 const INITIAL_CLUSTER_SIZE: usize = 3;
 /// Number of learners that one ticket admits. This is the maximum of the ticket's use counter.
 const LEARNERS_PER_TICKET: u8 = u8::MAX;
@@ -51,7 +52,7 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Issues a ticket.
+    /// Creates a join ticket for `role` that is valid for `lifetime`, and records it in the Raft log.
     pub(crate) async fn issue_ticket(
         &self,
         lifetime: Duration,
@@ -65,7 +66,7 @@ impl Admission {
             .map(|member| TicketMember { key: member.key, addresses: addresses_of(member) })
             .filter(|member| !member.addresses.is_empty())
             .collect();
-        // This node first: it is the one that was asked, so it runs.
+        // List this node first, because it is known to be running.
         named.sort_by_key(|member| member.key != self.key);
         named.truncate(MAX_TICKET_MEMBERS);
         let ticket = Ticket {
@@ -97,7 +98,7 @@ impl Admission {
     }
 }
 
-/// Answers nodes that want to join. Holds the node weakly: the network must not keep it alive.
+/// Handles join requests. Holds a weak reference, so that the network does not keep the node alive.
 #[derive(Debug)]
 pub(crate) struct JoinHandler(pub(crate) DeferredWeak<Admission>);
 
@@ -109,7 +110,8 @@ impl JoinService for JoinHandler {
     fn ticket(&self, id: TicketId) -> BoxFuture<'_, Result<TicketGrant, JoinRefusal>> {
         Box::pin(async move {
             let admission = self.0.upgrade().ok_or_else(shutdown_refusal)?;
-            // A ticket that was issued a moment ago elsewhere is known after a barrier at the latest.
+            // Look for the ticket locally first. Another member may have only just issued it, so on a miss, catch up with the leader and
+            // look again.
             if let Some(found) =
                 admission.find_standing_ticket(id).or_else(|| admission.find_ticket(id))
             {
@@ -198,7 +200,7 @@ impl Admission {
         let op = Op::Join(Join { ticket, key, storage, name, addresses, mesh, http, now_ms });
         match self.leader.propose(op).await.map_err(|error| temporary_refusal(&error))?.outcome {
             Outcome::Joined { id } => {
-                // A node that asks again because the answer was lost may have moved meanwhile.
+                // A node that repeats its join after a lost response may have new addresses. If so, update them in the catalogue.
                 let moved = self
                     .peers
                     .catalogue

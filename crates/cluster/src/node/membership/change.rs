@@ -1,4 +1,4 @@
-//! Changes of the members and of the leader: one joint change of the configuration at a time, proposed by the leader.
+//! Membership changes and leadership transfers. The leader proposes one joint configuration change at a time.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ impl MembershipChange {
     }
 }
 
-/// Changes the members, with the leader's help.
+/// Adds, promotes and removes members by sending requests to the Raft leader.
 pub(crate) struct Membership {
     pub(crate) peers: Arc<Peers>,
     pub(crate) leader: Arc<LeaderClient>,
@@ -95,7 +95,7 @@ impl Membership {
             return Err(ClusterError::Config { what });
         }
         if progress.leadership().leader == id {
-            // A leader that removes itself leaves the others without a leader until an election.
+            // Transfer leadership first. If the leader removed itself, the cluster would have no leader until the next election.
             let others = state.voters.iter().copied().filter(|other| *other != id);
             let heir = self.healthiest(others).ok_or_else(|| ClusterError::Config {
                 what: "there is no other voter; a leader is removed when another one can lead"
@@ -157,7 +157,7 @@ impl Membership {
             };
             match begun {
                 Ok(()) => {
-                    // Raft ignores a change while another one is under way. Then this one is repeated.
+                    // Wait briefly for the change to take effect, then submit it again. Raft ignores a change while another is in progress.
                     for _ in 0..10 {
                         sleep(RETRY_DELAY).await;
                         let leader = self.leader.progress.leadership().leader;
@@ -215,7 +215,7 @@ pub(crate) async fn promote_learners(membership: Weak<Membership>) {
             continue;
         }
         let ready = membership.ready_learners();
-        // Seen twice: a follower that has just caught up may be about to fall behind.
+        // Promote only learners that were ready at two consecutive checks, because a learner that has just caught up may fall behind again.
         let steady: Vec<_> = ready.iter().copied().filter(|id| ready_before.contains(id)).collect();
         ready_before = ready;
         let voters = membership.leader.progress.detail().conf_state.voters.len();

@@ -1,5 +1,5 @@
-//! A member without a leader asks the others for the changes of members that it has missed. The leader may have joined while it was away,
-//! and it cannot learn that from the log while it refuses the leader as a stranger.
+//! Lets a member that has no leader ask its peers for the current member list. If the leader joined while this member was offline, the
+//! member rejects the leader's connections, and so cannot learn of the join from the log.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ struct MemberList {
     members: Vec<WrittenMember>,
 }
 
-/// Polls the connected members for their member lists whenever this node has no lease. This lets it discover a leader that joined while it
-/// was offline.
+/// Polls the connected members for their member lists while this node has no read lease from a leader. The leader may have joined while
+/// this node was offline, and the node accepts connections only from members that it knows.
 pub(crate) async fn poll_member_lists(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     for turn in 0_usize.. {
         sleep_until_next_period(POLL_INTERVAL).await;
@@ -57,7 +57,7 @@ async fn request_member_list(peers: &Peers, peer: RaftId) -> Result<(), ClusterE
 }
 
 pub(crate) fn encode_member_list(peers: &Peers) -> Result<Bytes, ClusterError> {
-    // The index first, so that the list lacks no change up to it.
+    // Read the index before the members, so that the list includes every change up to that index.
     let index = peers.catalogue.applied().index;
     let members = member_addresses(&peers.catalogue).iter().map(WrittenMember::from).collect();
     serde_json::to_vec(&MemberList { index, members })

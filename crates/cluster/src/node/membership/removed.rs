@@ -38,7 +38,8 @@ impl RemovalWatch {
         }
     }
 
-    /// Records a Raft message from a member, which shows that it treats this node as a member.
+    /// Clears any recorded refusal by the member `from`. Called for each Raft message, which shows that the sender treats this node as a
+    /// member.
     pub(crate) fn record_message(&self, from: RaftId) {
         if self.any.load(Ordering::Relaxed) {
             let mut members = self.members.lock();
@@ -47,7 +48,7 @@ impl RemovalWatch {
         }
     }
 
-    /// The members that refuse this node, if they are the majority of the other voters.
+    /// Returns the voters that reject this node as a non-member, or `None` unless they are a majority of the other voters.
     fn refusing_majority(&self) -> Option<Vec<RaftId>> {
         let voters = self.progress.detail().conf_state.voters;
         let refused = self.members.lock();

@@ -8,8 +8,8 @@ use crate::ids::RaftId;
 use crate::node::membership::change::Membership;
 use crate::timer::sleep_until_next_period;
 
-/// The interval between checks for unresponsive learners. It is shorter than the election timeout, at which Raft resets its "recently
-/// active" flags.
+/// The interval between checks for unresponsive learners. The check reads Raft's "recently active" flags, which are reset at every election
+/// timeout, so the interval is shorter than that timeout.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Removes learners that have been unresponsive for `patience`, whenever this node is the leader. A zero `patience` disables removal.
@@ -21,7 +21,7 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patienc
     loop {
         sleep_until_next_period(CHECK_INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
-        // One at a time, because another learner may answer during a removal.
+        // Remove only one learner per check, because the others may start responding again during the removal.
         let Some(member) = silences.check_timeouts(&silent_learners(&membership), patience) else {
             continue;
         };
@@ -35,7 +35,8 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patienc
     }
 }
 
-/// Returns the permanent learners that respond to neither heartbeats nor Raft messages. Empty unless this node is the leader.
+/// Returns the learners that respond to neither heartbeats nor Raft messages, except those that joined to become voters. Empty unless this
+/// node is the leader.
 fn silent_learners(membership: &Membership) -> Vec<RaftId> {
     let leader = &membership.leader;
     if !leader.is_leader() {

@@ -1,8 +1,8 @@
-//! Attributes of objects: bytes that holders keep beside the body, and that the log does not carry.
+//! Object attributes: opaque metadata that members store with each copy of a body, outside the Raft log.
 //!
-//! A copy of a body gets its attributes too: the member that receives the copy asks the sender, or any holder, for them. The number of an
-//! object says whether it has any, so members never ask for attributes that do not exist. Members of earlier versions store copies
-//! without attributes and refuse the question. A reader of such a copy asks the other holders.
+//! A member that receives a copy of a body fetches the attributes from the sender, or from any member that has a copy. A flag in the object
+//! ID says whether the object has attributes, so members never ask for attributes that do not exist. Older releases store copies without
+//! attributes and reject the request. A reader of such a copy asks the other members that have the object.
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,14 @@ const _: () = assert!(MAX_ATTRIBUTES_BYTES <= MAX_CALL_BYTES);
 
 /// The timeout for fetching an object's attributes from one member.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
-/// and leases.
+/// Maximum number of concurrent RPCs for attributes. It is well below the 64 RPCs that a member handles per peer at a time, which leaves
+/// capacity for proposals and lease renewals.
 const MAX_CONCURRENT_CALLS: usize = 16;
 /// Maximum number of objects whose attributes are cached. The cache avoids fetching them twice: first for a reader, and again to store the
 /// local copy.
 const MAX_CACHED_OBJECTS: usize = 64;
-/// How long the receiver of an object copy retries fetching the attributes from the sender before it rejects the copy.
+/// How long a member that receives an object keeps trying to fetch its attributes from the sender. After this timeout, the member rejects
+/// the object.
 const SENDER_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -98,7 +99,7 @@ impl AttributeExchange {
         }
         let none = Bytes::new();
         if failure.is_none() {
-            // The copies with attributes are lost. Remember that, to avoid a question for every request.
+            // No other member has the attributes any more. Cache the empty result, so that later requests do not ask again.
             self.recent.remember(object, &none);
         }
         failure.map_or(Ok(none), Err)
@@ -120,12 +121,12 @@ impl AttributeExchange {
             let reason = format!("{} bytes where {MAX_ATTRIBUTES_BYTES} are allowed", found.len());
             return Err(ClusterError::Invalid { what: "the attributes of an object", reason });
         }
-        // Copied, because a slice would keep the whole received frame in memory.
+        // Copy the attributes, because a slice would keep the whole received frame in memory.
         Ok(Bytes::copy_from_slice(&found))
     }
 
-    /// Fetches the attributes of an object that `peer` is sending. On failure the copy must be rejected, because a copy without attributes
-    /// could not replace the other copies.
+    /// Fetches the attributes of an object that `peer` is replicating to this node, with retries. On failure the caller must reject the
+    /// copy. If it were accepted, losing the other copies would lose the attributes.
     async fn fetch_from_sender(
         &self,
         peer: RaftId,
@@ -162,8 +163,8 @@ impl AttributeExchange {
         let Some((info, attributes)) = self.replicas.store.describe(id).await? else {
             return Ok(Bytes::new());
         };
-        // The store may be older than the cluster, and have an old object under the same number. An object of a put under way has no entry
-        // yet.
+        // Compare digests, because a store that predates the cluster may hold an unrelated object under the same ID. Skip the check if the
+        // catalogue has no entry, as for a put that is still in progress.
         let entry = self.peers.catalogue.by_object(id);
         let same = entry.is_none_or(|entry| info.digest == Some(entry.digest));
         Ok(if same { attributes } else { Bytes::new() })
@@ -183,7 +184,7 @@ fn decode(payload: &[u8]) -> Result<ObjectId, ClusterError> {
     Ok(ObjectId::from_bytes(number))
 }
 
-/// Asks the member that sends an object for its attributes. Holds the node weakly: the network must not keep it alive.
+/// Fetches the attributes of an incoming object from its sender. Holds a weak reference, so that the network does not keep the node alive.
 #[derive(Debug)]
 pub(crate) struct SenderAttributes(pub(crate) DeferredWeak<AttributeExchange>);
 

@@ -1,4 +1,4 @@
-//! The copies of one put: those that it waits for, and those that continue after it has returned.
+//! Replicates the object of one put. The put waits for the required copies, and further copies continue in the background.
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,8 +45,8 @@ pub(crate) struct PutReplication {
 }
 
 impl PutReplication {
-    /// Starts replicating `object` so that `needed` members hold it, counting this node. If `late` has a free permit, also starts extra
-    /// copies to reachable members, up to a total of `copies`.
+    /// Starts replicating `object` so that `needed` members hold it, counting this node. `late` limits how many puts may continue to
+    /// replicate after they return. If it has a free permit, extra copies to reachable members start too, up to a total of `copies`.
     pub(crate) fn begin(
         replicas: &Arc<Replicas>,
         object: ObjectId,
@@ -95,7 +95,7 @@ impl PutReplication {
         holders: &[RaftId],
         needed: usize,
     ) -> Result<Vec<RaftId>, ClusterError> {
-        // Some have evicted the object or were removed.
+        // Use the caller's list of holders, because earlier holders may have evicted the object or left the cluster.
         self.holders = holders.to_vec();
         self.failures = Failures::default();
         let mut others = self.replicas.peers.copy_candidates();
@@ -134,7 +134,7 @@ impl PutReplication {
                 }
             }
         }
-        // Take copies that have just ended, to announce them together.
+        // Also collect any further copies that have already finished, so that the put's log entry lists them too.
         while let Some(copied) = self.under_way.try_join_next() {
             self.record_copy_result(copied);
         }
@@ -144,7 +144,8 @@ impl PutReplication {
     /// Lets unfinished copies continue in the background after the put returns, or cancels them if the put has no background permit. The
     /// repair task makes up for missing copies.
     pub(crate) fn continue_in_background(mut self) {
-        // Without a permit, too many copies are under way already, and these are cancelled.
+        // A missing permit means that too many puts are already replicating in the background. Dropping `self` then cancels the unfinished
+        // copies.
         if self.late.is_some() && !self.under_way.is_empty() {
             let runtime = self.replicas.runtime.clone();
             runtime.spawn(
@@ -170,7 +171,8 @@ impl PutReplication {
             self.asked.remove(peer);
             match result {
                 Ok(()) => self.holders.push(*peer),
-                // The connection may have been ended by the peer, or while this node was suspended.
+                // Retry an unreachable peer once. The peer may only have closed the connection, or it may have ended while this node was
+                // suspended.
                 Err(ClusterError::Unreachable { .. }) if self.again.insert(*peer) => {
                     self.others.push_back(*peer);
                 }

@@ -1,4 +1,4 @@
-//! The leader removes expired objects by a command, so that each of them causes one event and all members delete its bytes.
+//! Removes expired objects. The leader does so through the Raft log, so that each expiry causes one event and all members delete the body.
 use std::time::Duration;
 
 use crate::catalogue::{Expire, Op};
@@ -11,7 +11,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of objects removed together.
 const MAX_BATCH: usize = 1024;
 
-/// Removes expired objects, as long as the node runs and leads.
+/// Periodically removes expired objects whenever this node is the leader. Runs until the node is dropped.
 pub(crate) async fn run(leader: std::sync::Weak<LeaderClient>) {
     let mut more = false;
     loop {

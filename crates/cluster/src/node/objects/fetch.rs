@@ -1,8 +1,8 @@
 //! Fetches objects from other members and serves them while they arrive. Concurrent readers share one transfer.
 //!
-//! All readers of an object that is being fetched share the transfer ([`fill`]), each at its own pace. None of them delays or ends it. A
-//! reader gets a passage of its own (`passage.rs`) if it wants a range, if there is no room for the object here, or if nothing arrives for
-//! a while because the disk or the other member has stopped.
+//! All readers of an object share one transfer ([`fill`]) and read at their own pace. No reader can delay or cancel that transfer. A reader
+//! gets a separate pass-through transfer (`passage.rs`) if it wants a range, if the local store has no room, or if the disk or the sending
+//! member stalls.
 mod ended;
 mod holders;
 mod passage;
@@ -35,7 +35,8 @@ use crate::store::{ObjectInfo, ObjectSink, StoreError};
 const MAX_FETCHES: usize = 256;
 /// Maximum number of pass-through transfers, each of which streams to one reader without storing the bytes locally.
 const MAX_PASS_THROUGHS: usize = 256;
-/// Maximum number of extra pass-through transfers for readers whose shared fetch has stalled.
+/// Maximum number of concurrent hedged transfers. A reader starts such a transfer for itself when the fetch that it shares with other
+/// readers stalls.
 const MAX_HEDGED_TRANSFERS: usize = 64;
 /// How long a reader waits on a stalled shared fetch before it starts a separate transfer.
 const HEDGE_DELAY: Duration = Duration::from_secs(2);
@@ -72,7 +73,7 @@ struct Along {
     fetches: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
     reader: Reader,
-    /// The timeout for the next bytes, and the number of bytes that had arrived when it began.
+    /// Detects a stalled transfer while this reader waits: `(bytes received when the timer started, timer)`.
     patience: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
@@ -82,15 +83,15 @@ impl fmt::Debug for Along {
     }
 }
 
-/// `Arriving` is used in HTTP bodies, some of which must be `Send` and `Sync`.
+/// Asserts at compile time that `Arriving` is `Send` and `Sync`, as some of the HTTP bodies that contain it require.
 const _: fn() = || {
     fn check<T: Send + Sync>() {}
     check::<Arriving>();
 };
 
 impl Arriving {
-    /// Returns the next chunk, or `None` when the stream ends. If the stream ends early, read the rest from the local store after
-    /// [`Arriving::stored`].
+    /// Returns the next chunk, or `None` when the stream ends. The stream may end before the object does. The caller must then await
+    /// [`Arriving::stored`] and read the rest from the local store.
     pub async fn next(&mut self) -> Option<Result<Bytes, ClusterError>> {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -182,12 +183,12 @@ impl Along {
         if ended.is_some_and(|ended| *ended.borrow() == Some(FetchOutcome::Failed)) {
             return unavailable_error(&self.entry);
         }
-        // The object is being fetched again.
+        // The stream broke, but the fetch has not failed. That means that the digest was wrong and the object is being fetched again.
         StoreError::Digest.into()
     }
 }
 
-/// Fetches objects from other members, and knows the fetches that are in progress.
+/// Fetches objects from other members. Tracks the fetches in progress, so that concurrent readers share one transfer.
 pub(crate) struct ObjectFetcher {
     replicas: Arc<Replicas>,
     attributes: Arc<AttributeExchange>,
@@ -214,7 +215,8 @@ impl ObjectFetcher {
         }
     }
 
-    /// Fetches an object and serves it meanwhile.
+    /// Starts or joins a fetch of the object, and returns a stream of the arriving bytes. Returns `Fetched::Here` if the fetch has already
+    /// stored the object.
     pub(crate) fn fetch(
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
@@ -230,7 +232,7 @@ impl ObjectFetcher {
         Ok(Fetched::Arriving(Arriving { way, ended: Some(ended) }))
     }
 
-    /// Fetches an object without reading it. Returns `false` if it cannot be stored here.
+    /// Fetches an object into the local store, and waits until the fetch ends. Returns `false` if the object cannot be stored locally.
     pub(crate) async fn prefetch(
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
@@ -243,7 +245,7 @@ impl ObjectFetcher {
         }
     }
 
-    /// Starts to fetch an object, unless that is in progress.
+    /// Returns the running fetch of the object, or starts a new fetch. Fails if too many fetches are running.
     fn begin_fetch(self: &Arc<Self>, entry: &Arc<ObjectEntry>) -> Result<UnderWay, ClusterError> {
         let mut here = self.here.lock();
         if let Some(under_way) = here.get(&entry.object) {
@@ -285,14 +287,14 @@ impl ObjectFetcher {
     }
 }
 
-/// A fetch in the list of those in progress. Dropping it removes it from the list and notifies its readers.
+/// The task that downloads one object. On drop, it unregisters from the `ObjectFetcher` and sends the outcome (`how`) to the readers.
 struct Fetch {
     fetches: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
     ended: watch::Sender<Option<FetchOutcome>>,
     how: FetchOutcome,
-    /// Passes the arriving bytes to readers. Dropped after the outcome is sent, so that a reader whose stream breaks can tell a final
-    /// failure from a retry.
+    /// Passes the arriving bytes to readers. Dropping it early breaks their streams. It is dropped after the fetch's outcome is sent, so a
+    /// reader that sees a broken stream but no outcome knows that the fetch is being retried.
     publisher: Publisher,
 }
 
@@ -311,7 +313,7 @@ impl Fetch {
             Ok(()) => {
                 self.how = FetchOutcome::Stored;
                 replicas.holdings.report_gained(replicas.peers.id, entry.object);
-                // The object may have been removed meanwhile.
+                // Delete the new copy if the object was removed from the catalogue during the download.
                 replicas.delete_unreferenced(vec![entry.object]).await;
             }
             Err(NotBrought::NoRoom) => {
@@ -348,7 +350,8 @@ impl Fetch {
             if !is_wrong || !holders.has_more() {
                 return Err(error);
             }
-            // The received bytes were not the object. Readers that have some of them cannot continue.
+            // The bytes had the wrong digest. Retry with a new stream, because readers that have received some of those bytes cannot
+            // continue.
             if self.publisher.arrival().arrived() > 0 {
                 self.reset_publisher();
             }

@@ -93,7 +93,8 @@ fn group_by_member(batch: &[CopyReport]) -> Vec<Holders> {
     let mut last: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
     for CopyReport { node, object, fate } in batch {
         let last_fate = last.entry((*node, *object)).or_insert(*fate);
-        // A member that does not find a damaged copy reports it as lost, which must not replace the report of the damage.
+        // A member cannot find its damaged copy afterwards, and so also reports it as lost. Keep the damage report, because only damaged
+        // copies are repaired.
         if (*last_fate, *fate) != (Fate::Damaged, Fate::Lost) {
             *last_fate = *fate;
         }

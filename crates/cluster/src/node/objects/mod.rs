@@ -1,12 +1,12 @@
 //! Objects and their copies.
 //!
-//! `put` stores, removes and purges objects, with `unannounced` for their numbers and `copying` for the first copies. `read` looks a key up,
-//! and `fetch` brings the bytes from another member. `holdings` tells the catalogue about copies that were gained or lost, `repair` makes
-//! missing ones, and `expire` removes objects whose lifetime is over. `attributes` are the bytes beside a body that the log does not carry.
-//! `room` evicts objects from a full catalogue. All of them reach the copies through `replicas`.
+//! `put` stores, removes and purges objects. It uses `unannounced` to allocate IDs and `copying` to make the first copies. `read` looks up
+//! a key, and `fetch` downloads the body from another member. `holdings` reports gained and lost copies to the catalogue, `repair`
+//! recreates missing copies, and `expire` removes expired objects. `attributes` exchanges metadata that is stored outside the Raft log.
+//! `room` evicts objects from a full catalogue. All of them access copies through `replicas`.
 //!
-//! `unlogged` is about things that members keep without agreeing on them, such as cached responses. `weighted` ranks places of
-//! different sizes by its hash.
+//! `unlogged` locates data that members store outside the Raft log, such as cached responses. `weighted` extends its rendezvous hash to
+//! candidates with different capacities.
 pub(crate) mod attributes;
 pub(crate) mod copying;
 pub(crate) mod expire;

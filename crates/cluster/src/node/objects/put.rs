@@ -20,8 +20,8 @@ use crate::node::peers::directory::Peers;
 use crate::node::threads::pending::SettledCommand;
 use crate::store::ObjectInfo;
 
-/// Maximum number of times that a put rechecks how many copies a majority needs. Membership changes can raise that number, one member at a
-/// time.
+/// Maximum number of times that a committed put checks that a majority has a copy, and adds copies if not. Several checks may be needed,
+/// because members that join one after another keep enlarging the majority.
 const MAX_MAJORITY_CHECKS: usize = 8;
 
 /// The result of a put.
@@ -50,7 +50,7 @@ pub(crate) struct ObjectWriter {
 impl ObjectWriter {
     /// Replicates a locally stored object to a majority, then publishes it under its key. See [`crate::Cluster::put`].
     ///
-    /// Cancel-safe: if the future is dropped, the object may or may not have been announced.
+    /// Cancel-safe: if the future is dropped, the object may or may not have been published.
     pub(crate) async fn put(
         &self,
         object: ObjectId,
@@ -86,11 +86,13 @@ impl ObjectWriter {
                 return Ok(PutOutcome::Failed);
             }
             Ok(_) => self.ensure_majority(object, &mut copying).await,
-            // It is not known whether the put happened, so the bytes stay. If it did not, the sweep deletes them.
+            // Keep the body, because the put may have been committed despite the error. If it was not, the background sweep deletes the
+            // body.
             Err(error) => return Err(error),
         };
         copying.continue_in_background();
-        // The put has happened, but with too few copies: losing as many members as the cluster tolerates could lose the object.
+        // Report an error if the put was committed with too few copies. Even a failure that the cluster should tolerate could then lose the
+        // object.
         stored.map_err(|error| {
             tracing::debug!(%error, "members were added during a put, and not enough of them stored the object");
             ClusterError::Timeout { what: "copying the new object", waited: begun.elapsed() }
@@ -168,7 +170,8 @@ impl ObjectWriter {
         scope: PurgeScope,
         value: &str,
     ) -> Result<(), ClusterError> {
-        // The state machine refuses a soft purge only once it knows a later start of this member.
+        // Commit a no-op first, so that the state machine knows this member's boot counter. A soft purge uses boot counter 0, and relies on
+        // the state machine rejecting it as outdated.
         match self.leader.propose(Op::Noop).await?.outcome {
             Outcome::Done => {}
             other => return Err(refusal_error(&other)),
@@ -178,7 +181,8 @@ impl ObjectWriter {
         self.leader.wait_released(index).await
     }
 
-    /// Replicates the object until it has as many copies as a majority of the voters.
+    /// Replicates the object, and waits until the number of copies reaches a majority of the voters. The returned handle owns any copies
+    /// that are still in progress.
     async fn replicate_to_majority(
         &self,
         object: ObjectId,
@@ -214,7 +218,7 @@ impl ObjectWriter {
     ) -> Result<(), ClusterError> {
         for _ in 0..MAX_MAJORITY_CHECKS {
             let needed = self.required_copies();
-            // The object has been removed meanwhile, so no copy is missing.
+            // If the object has been removed meanwhile, it needs no more copies.
             let Some(entry) = self.peers.catalogue.by_object(object) else {
                 return Ok(());
             };

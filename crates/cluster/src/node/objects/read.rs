@@ -1,4 +1,4 @@
-//! Looks keys up, under a serve lease or after a majority has confirmed.
+//! Looks up keys in the local catalogue, either under a lease from the leader or after catching up with a majority.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,11 +30,12 @@ pub(crate) async fn read(
     consistency: Consistency,
 ) -> Result<Option<Arc<ObjectEntry>>, ClusterError> {
     let catalogue = &leader.peers.catalogue;
-    // Check the lease first. An entry that is looked up after that cannot have been purged and acknowledged before.
+    // Check the lease before the lookup. A valid lease means that every acknowledged purge has been applied here, so the lookup cannot find
+    // an entry that such a purge removed.
     if consistency == Consistency::Local
             && gate.may_serve(boot_clock()).is_ok()
             && let Some(entry) = catalogue.get(key)
-            // An expired entry may have been replaced by a newer one that has not arrived here.
+            // Do not trust an expired entry, because a put that this node has not applied yet may have replaced it.
             && entry.live(now_ms())
     {
         return Ok(Some(entry));

@@ -1,12 +1,13 @@
-//! Makes missing copies. Evicted copies are not made again: if one member has no room for an object, the others have none either.
+//! Recreates missing copies of objects. Evicted copies are not recreated, on the assumption that if one member has no room, the others have
+//! none either.
 //!
-//! The catalogue knows the missing copies ([`ObjectEntry::missing`]): those that a put did not make, those of a removed member, and damaged
-//! ones. A member that does not answer for long counts as lost. Then all entries are checked for copies that it holds.
+//! The catalogue tracks missing copies ([`ObjectEntry::missing`]): copies that a put did not make, that were on a removed member, or that
+//! are damaged. A member that stays unreachable counts as lost, and the whole catalogue is then scanned for that member's copies.
 //!
-//! One member repairs each object: the holder with the lowest number that answers. It copies one object at a time, no faster than
-//! [`MAX_BYTES_PER_SEC`], to members that every node would choose alike. After a failure it tries again when the members or their
-//! reachability change. Otherwise it waits, at first [`INITIAL_RETRY_DELAY`], then twice as long after each failure, up to the time after
-//! which a member counts as lost.
+//! Each object is repaired by the reachable member with the lowest ID that has a copy. That member copies one object at a time, no faster
+//! than [`MAX_BYTES_PER_SEC`], to deterministically chosen targets. A failed repair is retried when the members or their reachability
+//! change, or else after a backoff. The backoff starts at [`INITIAL_RETRY_DELAY`] and doubles, up to the time after which a member counts
+//! as lost.
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -37,8 +38,8 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_BYTES_PER_SEC: u64 = 64 << 20;
 /// Objects that expire within this many milliseconds are not repaired.
 const MIN_REMAINING_TTL_MS: u64 = 60_000;
-/// Repair of newly missing copies is delayed by `repair_after / REPAIR_DELAY_DIVISOR`, clamped between `MIN_REPAIR_DELAY` and
-/// [`LATE_COPY_TIMEOUT`].
+/// Repair starts after a delay of the `repair_after` setting divided by this value, so that restarting members can return and copies in
+/// progress can finish. The delay is clamped between `MIN_REPAIR_DELAY` and [`LATE_COPY_TIMEOUT`].
 const REPAIR_DELAY_DIVISOR: u32 = 10;
 /// The minimum delay before newly missing copies are repaired.
 const MIN_REPAIR_DELAY: Duration = Duration::from_secs(1);
@@ -65,7 +66,7 @@ impl RepairProgress {
         self.news.notify_one();
     }
 
-    /// Numbers of copies that were made, and of those that failed.
+    /// Returns `(copies made, copies failed)` for this member's repairs.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (self.made.load(Ordering::Relaxed), self.failed.load(Ordering::Relaxed))
     }
@@ -96,7 +97,7 @@ pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
         if !due {
             continue;
         }
-        // Meanwhile, a restarting node may return, and copies under way may arrive.
+        // Wait before repairing, so that a restarting node can return and copies in progress can finish.
         sleep(gather).await;
         let Some(running) = upgrade_if_running(&repairer) else { return };
         watch.check_members(&running.peers);
@@ -112,11 +113,11 @@ fn upgrade_if_running(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
     repairer.upgrade().filter(|repairer| !repairer.health.is_stopping())
 }
 
-/// Repairs the under-replicated objects up to log index `known`. If a member was lost, also scans the whole catalogue. Returns `None` if
-/// the node is stopping.
+/// Repairs the under-replicated objects that were put at or before log index `known`. If a member has been unreachable for too long, also
+/// scans the whole catalogue for its copies. Returns `None` if the node is stopping.
 async fn run_repair_pass(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Option<()> {
     let mut after = watch.begin_pass();
-    // Newer objects are left for the next pass, so that this one ends.
+    // Leave objects newer than `known` to the next pass, so that continuous puts cannot keep this pass running forever.
     while after < known && !watch.is_interrupted() {
         let running = upgrade_if_running(repairer)?;
         let range = (Bound::Excluded(after), Bound::Included(known));
@@ -211,7 +212,7 @@ impl Watch {
         }
         let lost = self.silent.iter().filter(|(_, since)| since.elapsed() >= self.patience);
         let lost: BTreeSet<_> = lost.map(|(id, _)| *id).collect();
-        // Another member is lost, or a member has come that can take the copies of a lost one.
+        // Restart the full scan if another member is now lost, or if a new or returning member can take over a lost member's copies.
         let takes = |id: &RaftId| {
             !lost.contains(id) && (self.lost.contains(id) || !self.others.contains(id))
         };
@@ -241,7 +242,8 @@ impl Watch {
             && (self.walk != Walk::Done || !catalogue.short(from.., 1).is_empty())
     }
 
-    /// Starts a repair run. Returns the log index up to which objects were already checked, or 0 if failed repairs are to be retried.
+    /// Starts a repair run, and returns the log index after which to check objects. This is where the previous run ended, or 0 if failed
+    /// repairs are due for a retry.
     fn begin_pass(&mut self) -> u64 {
         self.retried = self.should_retry();
         if std::mem::take(&mut self.news) {
@@ -260,7 +262,7 @@ impl Watch {
 
     /// Finishes a repair run. `left` is true if copies are still missing.
     fn finish_pass(&mut self, left: bool) {
-        // New failures must not delay the repetition of older ones.
+        // Restart the backoff only if this run retried earlier failures. Otherwise new failures would keep postponing that retry.
         if self.retried {
             self.tried = Instant::now();
             let longer = (self.wait * 2).max(INITIAL_RETRY_DELAY).min(self.patience);
@@ -304,9 +306,9 @@ impl Repairer {
         failed
     }
 
-    /// Makes the missing copies of an object, if that is this member's task.
+    /// Makes the missing copies of an object, if this member has the lowest ID among the reachable members that hold it.
     async fn repair_object(self: &Arc<Self>, object: ObjectId, watch: &Watch) -> Mended {
-        // Read the present entry, because earlier copies took time.
+        // Look up the entry again, because it may have changed while earlier objects were being repaired.
         let Replicas { peers, store, holdings, .. } = &*self.replicas;
         let Some(entry) = peers.catalogue.by_object(object) else { return Mended::Nothing };
         let members: Vec<_> = peers.catalogue.members().iter().map(|member| member.id).collect();
@@ -328,12 +330,13 @@ impl Repairer {
         }
         match store.open(object).await {
             Ok(Some(_)) => {}
-            // The copy was evicted, and the catalogue does not know yet. The next holder makes the missing copies.
+            // The local copy was evicted, but the catalogue still lists it. Report the loss, so that another member with a copy takes over
+            // the repair.
             Ok(None) => {
                 holdings.report_lost(peers.id, object);
                 return Mended::Failed;
             }
-            // The copy may exist nevertheless.
+            // Do not report the copy as lost, because it may still exist despite the error.
             Err(error) => {
                 tracing::debug!(key = %entry.key, %error, "the local copy of an object could not be opened for repair");
                 self.count_copy(false);

@@ -1,4 +1,4 @@
-//! The copies of objects: this node's store, and the way to the copies of other members.
+//! Access to the copies of objects, in the local store and on other members.
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
@@ -28,13 +28,13 @@ impl Replicas {
         object: ObjectId,
         info: &ObjectInfo,
     ) -> Result<(), ClusterError> {
-        // The source opens the object when it is its turn, because an open object cannot leave the cache.
+        // Open the object lazily, once the transfer starts. An open object cannot be evicted, and the transfer may have to queue.
         let mut source = StoredSource::new(self.store.clone(), object, info.digest);
         self.transfers.push(peer, object, info, &mut source).await?;
         Ok(())
     }
 
-    /// Deletes the bytes of those objects that the catalogue does not have.
+    /// Deletes each of `objects` from the local store, unless the cluster's catalogue lists it.
     pub(crate) async fn delete_unreferenced(&self, objects: Vec<ObjectId>) {
         let catalogue = &self.peers.catalogue;
         let unknown: Vec<_> =

@@ -1,7 +1,7 @@
-//! Keeps the catalogue within its memory limit: before a put, its member evicts the oldest objects if the limit is exceeded.
+//! Keeps the catalogue within its memory limit. If the limit is exceeded, the member that handles a put first evicts the oldest objects.
 //!
-//! The state machine knows no limit. Evictions are ordinary reports of lost copies in the log, so members with different limits or
-//! versions keep equal catalogues.
+//! The state machine does not enforce the limit. Evictions enter the log as ordinary reports of lost copies, so members with different
+//! limits or versions still have identical catalogues.
 use std::collections::BTreeMap;
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,7 +59,8 @@ impl CatalogueRoom {
         timeout(PROPOSAL_TIMEOUT, admitted).await.unwrap_or_else(|_| Err(busy()))
     }
 
-    /// Evicts one batch of the oldest objects if the catalogue is over its limit. A batch frees more than any put adds.
+    /// Evicts one batch of the oldest objects if the catalogue is over its memory limit. One batch per put is enough, because a batch frees
+    /// more than any put adds.
     async fn evict(&self, leader: &LeaderClient) -> Result<(), ClusterError> {
         let catalogue = &leader.peers.catalogue;
         let limit = self.limit.load(Ordering::Relaxed);
@@ -80,7 +81,8 @@ impl CatalogueRoom {
                 by_holder.entry(*holder).or_default().push(entry.object);
             }
         }
-        // An entry is removed with its last holder, and all members then delete its bytes.
+        // Evict by reporting every copy as lost. The catalogue removes an entry when its last copy is lost, and all members then delete the
+        // body.
         for (node, lost) in by_holder {
             let holders = Holders { node, gained: Vec::new(), lost, damaged: Vec::new() };
             leader.propose(Op::Holders(holders)).await?;

@@ -1,7 +1,7 @@
-//! Objects whose bytes may be on disks before the catalogue knows of them: those of puts under way.
+//! Tracks the objects of running puts, whose bodies may be on disk before the catalogue lists them.
 //!
-//! Only the member that gave an object its number knows whether it may still be announced. So a sweep that finds bytes without a key asks
-//! that member before it deletes them.
+//! Only the member that allocated an object's ID knows whether the put is still running. So the background sweep asks that member before it
+//! deletes a body that the catalogue does not list.
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -69,8 +69,8 @@ impl UnannouncedObjects {
         NewObject { unannounced: self.clone(), id }
     }
 
-    /// Returns the `objects` that no running put can still add to the catalogue. An object is omitted if the member that created it cannot
-    /// be reached.
+    /// Returns those `objects` whose puts were abandoned: they are not in the catalogue, and no running put can still add them. An object
+    /// is omitted if the member that created it cannot be reached.
     pub(crate) async fn find_abandoned(
         &self,
         objects: impl IntoIterator<Item = ObjectId>,
@@ -101,7 +101,8 @@ impl UnannouncedObjects {
                 }
             }
         }
-        // Keep the objects that were announced meanwhile. Their member may know of that before this one does, so wait for a barrier.
+        // A put that is no longer running may have succeeded without this node having applied it yet. Catch up with the leader, then
+        // exclude the objects that the catalogue lists.
         if abandoned.is_empty() || self.leader.read_barrier(PUT_QUERY_TIMEOUT).await.is_err() {
             return Vec::new();
         }
@@ -119,7 +120,8 @@ impl UnannouncedObjects {
         Ok(decode(&answer.await?)?.collect())
     }
 
-    /// Handles a peer's request: returns the object IDs in `payload` that a running put may still add to the catalogue.
+    /// Handles a peer's query about running puts. `payload` is a list of object IDs, and the response lists those whose puts are still
+    /// running on this node.
     pub(crate) fn answer_put_query(&self, payload: &[u8]) -> Result<Bytes, ClusterError> {
         let under_way = self.under_way.lock();
         Ok(encode(decode(payload)?.filter(|id| under_way.contains(id))))

@@ -1,5 +1,5 @@
-//! Data that members keep outside the log: which member is responsible for a key, whether others have anything
-//! under it, and the program's own questions about it.
+//! Data that members store outside the Raft log, such as cached responses. This module picks the member responsible for a key, asks whether
+//! other members have the key, and carries application-defined requests.
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -19,8 +19,8 @@ use crate::node::peers::methods;
 
 /// The timeout for asking the other members whether they have data for a key.
 const KEY_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
-/// and leases.
+/// Maximum number of concurrent key queries, and separately of application requests. It is well below the 64 RPCs that a member handles per
+/// peer at a time, which leaves capacity for proposals and lease renewals.
 const MAX_CONCURRENT_CALLS: usize = 16;
 
 /// Locates and queries data that members store outside the Raft log, such as cached responses.
@@ -143,7 +143,7 @@ impl UnloggedData {
 }
 
 pub(super) fn rendezvous_hash(key: &str, member: RaftId) -> u64 {
-    // FNV-1a, then mixed: neighbouring numbers must rank independently of each other.
+    // Hash with FNV-1a, then mix the bits, so that consecutive member IDs get independent ranks.
     let hash =
         key.bytes().chain(member.to_le_bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -5,7 +5,7 @@ use super::unlogged::rendezvous_hash;
 /// proportional to its `weight`. With equal weights, the order matches the unweighted member ranking.
 #[doc(hidden)]
 pub fn weighted_rank(key: &str, place: u64, weight: u64) -> f64 {
-    // Strictly between 0 and 1.
+    // Map the hash to a value strictly between 0 and 1, so that its logarithm is finite and non-zero.
     let uniform = ((rendezvous_hash(key, place) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
     weight as f64 / -uniform.ln()
 }

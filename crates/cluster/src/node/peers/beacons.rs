@@ -1,4 +1,5 @@
-//! Finds members that have moved by their beacons on the local network, if the configuration says so.
+//! Optional multicast discovery, which finds members whose addresses have changed. Each member announces its addresses on the local network
+//! in a datagram called a beacon.
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 

@@ -11,21 +11,22 @@ use crate::ids::RaftId;
 use crate::net::{Identity, MemberAddress, Network};
 use crate::node::peers::mesh::MemberMesh;
 
-/// The prefix that marks a member's discovery host name within its address list in the catalogue. This is backward compatible, because all
-/// releases skip list items that are not socket addresses.
+/// The prefix of a member's host name, as in `peer:cache-1:8082`, when the name is stored among the member's addresses in the catalogue.
+/// Older releases ignore the name, because they skip anything that is not a socket address.
 pub(crate) const PEER_NAME_PREFIX: &str = "peer:";
 
 /// Provides RPCs to the other members, and information about their reachability.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    /// This member.
+    /// This member's ID.
     pub(crate) id: RaftId,
     pub(crate) catalogue: Catalogue,
     pub(crate) network: Network,
     pub(crate) mesh: MemberMesh,
     /// The host name that discovery wants to register for this member. `None` keeps the name that is already in the catalogue.
     pub(crate) own_name: Mutex<Option<String>>,
-    /// The log index of the member list that the network got from another member. Earlier changes of members must not replace that list.
+    /// The log index of the last member list that was fetched from a peer. Until this node has applied that index, its own member list is
+    /// older and must not replace the fetched list.
     pub(crate) expected: Mutex<u64>,
     /// Holds the lock on the data folder. Every task that uses the catalogue holds this struct, so the folder stays locked until the last
     /// such task ends.
@@ -94,7 +95,8 @@ impl Peers {
         self.mesh.update_members(&self.catalogue);
     }
 
-    /// Connects the append lanes that a future leader may need. Between two learners, one would only carry keep-alives.
+    /// Opens the connections for log replication (append lanes) wherever this node or the peer could become leader. Two learners need no
+    /// such connection, because it would carry only keep-alives.
     pub(crate) fn require_append_lanes(&self) {
         let may_lead =
             self.catalogue.member(self.id).is_some_and(|member| member.role == Role::Voter);

@@ -1,4 +1,4 @@
-//! The mesh beside the cluster's connections: which members answer, and how near they are.
+//! The mesh of UDP heartbeats between members, which measures their reachability and round-trip times.
 use std::collections::HashMap;
 use std::net::{SocketAddr, UdpSocket};
 

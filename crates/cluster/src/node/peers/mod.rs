@@ -1,7 +1,7 @@
 //! How this member reaches the others.
 //!
-//! `directory` calls them and sorts them by distance, with the help of `mesh`, which measures which of them answer and how near they are.
-//! `methods` lists the calls between members. `beacons` finds members that have moved.
+//! `directory` sends RPCs to the other members and sorts them by distance. `mesh` measures their reachability and round-trip times.
+//! `methods` lists the RPC methods. `beacons` finds members whose addresses have changed.
 pub(crate) mod beacons;
 pub(crate) mod directory;
 pub(crate) mod mesh;

@@ -67,7 +67,7 @@ pub struct PeerMetrics {
     pub healthy: bool,
     /// The heartbeat round-trip time in microseconds, or 0 if it is unknown.
     pub rtt_us: u64,
-    /// Share of unanswered heartbeats among the last direct ones, in thousandths.
+    /// The share of recent direct (not relayed) heartbeats that the member did not answer, in thousandths.
     pub loss_permille: u64,
     /// Counters of the control connection, which carries votes, heartbeats and RPCs.
     pub control: LaneStats,
@@ -105,7 +105,8 @@ impl Cluster {
             is_leader: leadership.leader == self.id(),
             has_leader: leadership.leader != 0,
             term: leadership.term,
-            // Published once a tick, so the applied index may be higher.
+            // The Raft thread publishes the commit index only once per tick, so it can lag behind the applied index. Report the higher
+            // value.
             commit_index: detail.commit_index.max(applied),
             applied_index: applied,
             durable_index: catalogue.durable(),

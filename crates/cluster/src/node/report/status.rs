@@ -27,7 +27,7 @@ pub struct Status {
     pub commit_index: u64,
     /// The last index applied here.
     pub applied_index: u64,
-    /// The first entry of this node's log. A member that lacks earlier ones needs a snapshot.
+    /// The index of the first entry in this node's Raft log. A member that lacks earlier entries needs a snapshot.
     pub log_first: u64,
     /// Objects in the catalogue.
     pub objects: u64,
@@ -87,7 +87,8 @@ impl Cluster {
             name: node.name.clone(),
             leader: (leadership.leader != 0).then_some(leadership.leader),
             term: leadership.term,
-            // Published once a tick, so the applied index may be higher.
+            // The Raft thread publishes the commit index only once per tick, so it can lag behind the applied index. Report the higher
+            // value.
             commit_index: detail.commit_index.max(applied),
             applied_index: applied,
             log_first: detail.log_first,

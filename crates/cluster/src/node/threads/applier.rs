@@ -23,8 +23,8 @@ use crate::node::threads::wake::ThreadWaker;
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of unsynced bytes at which the catalogue is synced early.
 const SYNC_BYTES: u64 = 8 << 20;
-/// The shorter sync interval after a purge. A restart replays the entries since the last sync, and a replayed purge would also remove data
-/// that was stored after the original purge.
+/// The interval at which the catalogue is synced after a purge. It is short because a restart replays all entries since the last sync, and
+/// a replayed purge would also remove data stored after the original purge.
 const PURGE_SYNC_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of changed rows that triggers a database write. Unwritten changes can be recovered from the Raft log.
 const WRITE_BATCH_ROWS: usize = 1024;
@@ -85,7 +85,8 @@ impl Applier {
             };
             match task {
                 Some(ApplierTask::Apply(batch)) => {
-                    // Whether an attachment counts depends on all entries before it.
+                    // Start a new run at each entry that carries application data. Checking whether that entry is a duplicate requires all
+                    // earlier entries to be applied.
                     for run in batch.chunk_by(|_, next| attachment_of(next).is_none()) {
                         self.apply(run)?;
                     }
@@ -94,14 +95,14 @@ impl Applier {
                 Some(ApplierTask::Install(snapshot, done)) => {
                     let installed = self.install(*snapshot);
                     let failed = installed.is_err();
-                    // The log's thread has stopped if it does not receive this.
+                    // The send fails only if the log writer thread has stopped, so the error is ignored.
                     let _ = done.send(installed);
                     if failed {
                         tracing::warn!("a snapshot could not be installed");
                     }
                 }
                 Some(ApplierTask::Mark) => {
-                    // Raft repeats the request if this is lost.
+                    // The reply can be dropped if the queue is full, because Raft will ask for a snapshot again.
                     let _ =
                         self.letterbox.put(inbox::DriverInput::SnapshotMade(self.catalogue.mark()));
                 }
@@ -139,13 +140,13 @@ impl Applier {
             .zip(&members)
             .map(|(committed, members)| to_catalogue_input(committed, members))
             .collect();
-        // Before the entries are applied, because others can see them from then on.
+        // Notify the observer before applying the entries, because applying makes them visible to other threads.
         let mut is_awaited = false;
         for committed in batch {
             is_awaited |= self.notify_observer(committed);
         }
         let (applied, went_on) = self.catalogue.apply(&inputs);
-        // A purge waits for the reports of all members, even if it removed nothing.
+        // Report every purge and removal to the leader, even if it removed nothing, because the leader waits for all members' reports.
         let let_go = applied.iter().any(|applied| {
             !applied.forget.is_empty()
                 || matches!(applied.outcome, Outcome::Purged(_) | Outcome::Removed(_))
@@ -167,7 +168,7 @@ impl Applier {
         if !forget.is_empty() {
             self.observer.forget(forget);
         }
-        // After the requests were answered, because Raft's thread only records the index.
+        // Wake the Raft thread only after answering the requests. It merely records the applied index, which is less urgent.
         self.wake.wake();
         went_on?;
         self.catalogue.write(WRITE_BATCH_ROWS)

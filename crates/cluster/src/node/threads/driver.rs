@@ -1,5 +1,5 @@
-//! Raft's thread. It never waits for the network or for a peer. It waits for the log's thread when that queue is full, and for the
-//! applying thread when a snapshot is to be installed.
+//! The thread that drives Raft. It never waits for the network or for a peer. It blocks when the log writer's queue is full, and waits for
+//! the applying thread when a snapshot is to be installed.
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,10 +33,11 @@ use crate::node::threads::progress::{ProgressDetail, RaftProgress};
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// Maximum number of inputs that the Raft loop drains from each queue before it processes Raft's output.
 const MAX_INPUTS: usize = 1024;
-/// Log compaction keeps up to `cut_entries / RETAINED_LOG_DIVISOR` entries, so that slightly lagging followers need no snapshot.
+/// Compaction keeps a fraction of the log, so that slightly lagging followers need no snapshot. It keeps up to
+/// `cut_entries / RETAINED_LOG_DIVISOR` entries, where `cut_entries` is the log length that triggers compaction.
 const RETAINED_LOG_DIVISOR: u64 = 10;
-/// The lower bound for the log size that triggers compaction. That size is `cut_entries * 1024` bytes, clamped between this value and
-/// [`MAX_COMPACTION_BYTES`].
+/// The lower bound for the log size in bytes that triggers compaction. That size is 1 KiB times the configured entry limit (`cut_entries`),
+/// clamped between this value and [`MAX_COMPACTION_BYTES`].
 const MIN_COMPACTION_BYTES: u64 = 16 << 20;
 /// The upper bound for the log size that triggers compaction.
 const MAX_COMPACTION_BYTES: u64 = 64 << 20;
@@ -44,7 +45,7 @@ const MAX_COMPACTION_BYTES: u64 = 64 << 20;
 /// Starts to fetch the snapshot that a message announces. The result arrives as [`DriverInput::Snapshot`].
 pub(crate) type FetchSnapshot = Box<dyn Fn(Message) + Send>;
 
-/// Raft's thread.
+/// Runs Raft on a dedicated thread: feeds it requests, messages and ticks, and passes its output to the network and the other threads.
 pub(crate) struct Driver {
     pub(crate) core: Core,
     pub(crate) storage: RaftStorage,
@@ -65,12 +66,12 @@ pub(crate) struct Driver {
 /// The state that the Raft thread keeps between iterations of its loop.
 pub(crate) struct DriverState {
     lease: LeaseTable,
-    /// Linearizable reads and batches of lease requests that wait for a majority to confirm this node's leadership.
+    /// The requests that wait for a majority to confirm this node's leadership. Each is a linearizable read or a batch of lease requests.
     reads: HashMap<ReadToken, Reader>,
     last_token: ReadToken,
     /// The reply channel for each member's latest pending lease request.
     asks: HashMap<RaftId, ReplySender<Grant>>,
-    /// Removals and purges, each with its log index, that wait until no member can serve the removed objects.
+    /// The log index and reply channel of each pending removal or purge. The reply is sent once no member can serve the removed objects.
     releases: Vec<(u64, ReplySender<()>)>,
     /// Committed entries that the applying thread has not taken yet.
     committed: Backlog,
@@ -78,7 +79,7 @@ pub(crate) struct DriverState {
     late: VecDeque<(Lane, Box<Message>, Held)>,
     /// Whether a snapshot is being fetched.
     fetching: bool,
-    /// A complete snapshot, until Raft decides whether to install it.
+    /// A fully downloaded snapshot, kept here until Raft decides whether to install it.
     arrived: Option<Verified>,
     persisted: u64,
     applied: u64,
@@ -154,7 +155,7 @@ impl Driver {
             DriverInput::Read(answer) => self.read(answer),
             DriverInput::Ask(member, ask, answer) => {
                 if self.state.lease.asked(member, &ask) {
-                    // A member that asks again has given up on its earlier request.
+                    // Replace any earlier reply channel, because a member that asks again has given up on its earlier request.
                     self.state.asks.insert(member, answer);
                 } else {
                     let leader = self.core.leadership().leader;
@@ -164,7 +165,8 @@ impl Driver {
             DriverInput::Applied(member, index) => self.state.lease.applied(member, index),
             DriverInput::Release(index, answer) => self.state.releases.push((index, answer)),
             DriverInput::Members(change, answer) => {
-                // The requester may know less than the leader. A change that would make a voter a learner again is out of date.
+                // Skip a change that would turn a voter back into a learner. It comes from a requester whose view of the membership is out
+                // of date.
                 let overtaken = demotes_voter(&change, &self.core.conf_state());
                 let begun = if overtaken {
                     self.require_leader()
@@ -187,7 +189,7 @@ impl Driver {
                     self.storage.set_snapshot(mark.to_snapshot());
                 }
             }
-            // Handled by the loop.
+            // `run` handles `Stop` before it calls this function.
             DriverInput::Stop => {}
         }
     }
@@ -236,7 +238,8 @@ impl Driver {
     fn step(&mut self, lane: Lane, message: Message) -> Result<(), ClusterError> {
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         let judged = match lane {
-            // The announcement of a snapshot is small. Its bytes are transferred separately.
+            // Validate a snapshot message by the rules for bulk transfers. It arrives on the append connection because it is only a small
+            // announcement; the data is transferred separately.
             Lane::Append if is_snapshot => JudgedLane::Bulk,
             Lane::Append => JudgedLane::Append,
             Lane::Control => JudgedLane::Control,
@@ -267,7 +270,7 @@ impl Driver {
     fn on_snapshot_offered(&mut self, message: Message) {
         let index = message.get_snapshot().get_metadata().index;
         if self.state.fetching || index <= self.core.commit_index() {
-            // The answer to an old snapshot only tells the leader this member's index.
+            // A snapshot that this member's log already covers needs no download. Raft only replies with this member's index.
             if !self.state.fetching {
                 self.core.step(message);
             }
@@ -280,13 +283,13 @@ impl Driver {
     fn on_snapshot_arrived(&mut self, (mut message, verified): (Message, Option<Verified>)) {
         self.state.fetching = false;
         let Some(verified) = verified else { return };
-        // The received snapshot may be newer than the announced one.
+        // Put the received snapshot's metadata into the message, because that snapshot may be newer than the announced one.
         let mark = &verified.manifest().mark;
         let Ok(snapshot) = mark.decode().map(|mark| mark.to_snapshot()) else { return };
         let index = mark.index;
         let members = members_of(snapshot.get_metadata().get_conf_state());
         *message.mut_snapshot() = snapshot;
-        // The announcement was checked a while ago, so check the message again.
+        // Validate the message again, because Raft's state may have changed during the download.
         if let Err(refusal) = self.core.judge(&message, message.from, JudgedLane::Bulk) {
             tracing::warn!(peer = message.from, index, %refusal, "a fetched snapshot is out of date");
             return;
@@ -333,7 +336,7 @@ impl Driver {
             };
             self.jobs.send(job)?;
         }
-        // Raft has not installed it, because this member was ahead already.
+        // Discard a downloaded snapshot that Raft did not install, which happens if this member was already ahead of it.
         self.state.arrived = None;
         self.note_members(&committed);
         self.state.committed.extend(committed);
@@ -355,13 +358,14 @@ impl Driver {
         Ok(())
     }
 
-    /// Runs after ticks: passes on committed entries, publishes Raft's state, prepares a requested snapshot and compacts the log.
+    /// Does the periodic work after a Raft tick: sends committed entries to the applying thread, publishes Raft's state, prepares a
+    /// requested snapshot and compacts the log.
     fn housekeeping(&mut self) -> Result<(), ClusterError> {
         self.feed_applier();
         self.publish();
         self.state.published = self.state.applied;
         if self.storage.take_snapshot_request() && !self.tasks.is_full() {
-            // The answer comes as an input.
+            // Ask the applying thread for the snapshot's log position. The reply arrives as `DriverInput::SnapshotMade`.
             let _ = self.tasks.try_send(ApplierTask::Mark);
         }
         self.compact_log()
@@ -385,7 +389,7 @@ impl Driver {
         self.jobs.send(LogJob::Compact(mark))
     }
 
-    /// Publishes the state of the Raft thread.
+    /// Copies Raft's commit index, log start and membership to `progress`, where other threads can read them.
     fn publish(&self) {
         self.progress.set_detail(ProgressDetail {
             commit_index: self.core.commit_index(),

@@ -1,4 +1,4 @@
-//! How the threads of a member are started, and what ends them.
+//! Starts a member's threads, and holds the handles needed to stop them.
 use std::panic::AssertUnwindSafe;
 use std::sync::Weak;
 use std::thread::JoinHandle;
@@ -26,7 +26,8 @@ pub(crate) fn start(
     std::thread::Builder::new()
         .name(name.to_owned())
         .spawn(move || {
-            // After a panic the member must end, instead of running on without this thread. The thread's state is not used again.
+            // Catch panics, so that the member stops instead of running without this thread. `AssertUnwindSafe` is fine, because the
+            // thread's state is never used again.
             let ended = std::panic::catch_unwind(AssertUnwindSafe(run));
             let reason = match ended {
                 Ok(Ok(())) => return,

@@ -40,7 +40,7 @@ impl Health {
         self.ended.borrow().is_some()
     }
 
-    /// Waits for the end of the member and returns the reason.
+    /// Waits until the member has stopped, and returns the reason.
     pub(crate) async fn end_reason(&self) -> String {
         let mut ended = self.ended.subscribe();
         match ended.wait_for(Option::is_some).await {
@@ -49,7 +49,7 @@ impl Health {
         }
     }
 
-    /// Records that the member begins to stop: background work is not continued.
+    /// Marks the member as shutting down, which tells background tasks to stop.
     pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
@@ -59,7 +59,7 @@ impl Health {
         self.stopping.load(Ordering::Relaxed) || self.has_ended()
     }
 
-    /// Stops the member after a fatal error. The member no longer serves reads from its local state alone.
+    /// Stops the member after a fatal error. Also revokes its lease, so that it no longer serves reads from its local state.
     pub(crate) fn fail(&self, reason: String) {
         tracing::error!(reason, "this node can no longer take part in the cluster");
         self.lease.holder.lock().revoke();

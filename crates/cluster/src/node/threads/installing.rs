@@ -30,7 +30,7 @@ pub(crate) fn finish(
 ) -> Result<(), ClusterError> {
     let base = recovered.snapshot.as_ref().map_or(0, |mark| mark.index);
     let index = applied.index;
-    // The log may have an entry of a deposed leader at this index.
+    // Compare the term as well, because the log may hold a different entry, from a deposed leader, at this index.
     let lacks = index >= base && recovered.term(index) != Some(applied.term);
     if lacks && read_marker(data_dir) == Some(index) {
         tracing::info!(index, "finishing the installation of a snapshot that a crash interrupted");

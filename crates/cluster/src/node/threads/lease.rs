@@ -1,4 +1,4 @@
-//! This member's serve lease, as the applying thread and the renewing task share it.
+//! The lease that lets this member serve reads locally. The applying thread and the lease renewal task share this state.
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -12,7 +12,8 @@ pub(crate) struct ServeLease {
     pub(crate) holder: Mutex<LeaseHolder>,
     /// Tells whether the lease is valid. Checked before each cache hit is served.
     pub(crate) gate: Arc<LeaseGate>,
-    /// Signals that objects were removed locally, so the applied index must be reported to the waiting leader.
+    /// Wakes the task that reports the applied index to the leader. Signalled after a removal or purge, which the leader is waiting to
+    /// acknowledge.
     removed: Notify,
 }
 
@@ -23,12 +24,12 @@ impl ServeLease {
         Self { holder: Mutex::new(holder), gate, removed: Notify::new() }
     }
 
-    /// Records that the log is applied up to `index`. If `removed` is true, also triggers a report to the leader, which waits for it to
-    /// acknowledge a removal or purge.
+    /// Records that the log is applied up to `index`. `removed` says that the entries included a removal or purge. The index is then
+    /// reported to the leader, which waits for such reports before it acknowledges the removal.
     pub(crate) fn record_applied(&self, index: u64, removed: bool) {
         self.holder.lock().applied(index);
         if removed {
-            // The leader waits for this before it acknowledges.
+            // Wake the task that reports to the leader, which is waiting to acknowledge the removal.
             self.removed.notify_one();
         }
     }

@@ -22,7 +22,7 @@ const MAX_BATCH_BYTES: usize = 8 << 20;
 pub(crate) enum LogJob {
     /// Write and flush log entries and Raft state, then send the messages that had to wait until they were durable.
     Persist(Persist),
-    /// Install a snapshot: wait until the catalogue has it, then replace the log.
+    /// Install a snapshot: wait on the channel until the state machine has installed it, then reset the log to the snapshot's position.
     Install(Persist, Receiver<Result<(), ClusterError>>),
     /// Compact the log up to this position.
     Compact(LogMark),
@@ -80,7 +80,7 @@ impl LogWriter {
         let mut bytes = bytes_of(&all);
         while all.entries.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
             match jobs.try_recv() {
-                // A batch must not have entries that replace others of the same batch.
+                // Merge only contiguous writes, because an entry must not overwrite another entry of the same batch.
                 Ok(LogJob::Persist(persist)) if is_contiguous(&all, &persist) => {
                     bytes += bytes_of(&persist);
                     extend_batch(&mut all, persist);
@@ -149,7 +149,7 @@ impl LogJobSender {
     }
 }
 
-/// The hard state of a new cluster's first member: term 1, no vote, the bootstrap committed.
+/// Returns the Raft hard state of a new cluster's first member: term 1, no vote, and the initial state at index 1 committed.
 pub(crate) fn first_hard_state() -> HardState {
     HardState { term: 1, commit: 1, ..HardState::default() }
 }

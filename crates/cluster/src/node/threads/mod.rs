@@ -4,8 +4,8 @@
 //! to the disk, and the applying thread (`applier`) applies the committed ones to the catalogue. `wake` wakes Raft's thread, `installing`
 //! makes the installation of a snapshot safe against crashes, and `handles` starts the threads.
 //!
-//! Shared state: `progress` has the leader and the indices, `pending` the commands of this node that are not applied yet, `lease` the serve
-//! lease, `health` whether the member can go on.
+//! The other modules hold shared state. `progress` has the leader and the log indices, and `pending` has this node's unapplied commands.
+//! `lease` has the lease for serving reads locally, and `health` records whether the member has stopped.
 pub(crate) mod applier;
 pub(crate) mod driver;
 pub(crate) mod handles;

@@ -1,7 +1,7 @@
 //! Commands of this node that are proposed and not applied yet.
 //!
-//! The proposer learns the outcome from its own state machine, not from the leader. So its answer to a client agrees with what it serves,
-//! and it does not matter which leader put the command into the log.
+//! The proposing node learns a command's outcome from its own state machine, not from the leader. Its response to the client therefore
+//! agrees with the data that it serves, whichever leader appended the command.
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
@@ -11,8 +11,8 @@ use crate::catalogue::{Outcome, RequestId, SOFT_PURGE_BOOT, limits};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 
-/// Maximum distance between the serial numbers of the oldest and newest pending commands. Must be less than the number of outcomes that the
-/// state machine remembers to detect duplicates.
+/// Maximum distance between the serial numbers of the oldest and newest pending commands. The state machine remembers only a limited number
+/// of outcomes. The distance must stay below that number, so that a retried command is recognised as a duplicate.
 const MAX_SERIAL_SPAN: u64 = 1024;
 const _: () = assert!(MAX_SERIAL_SPAN <= limits::IN_FLIGHT);
 
@@ -75,14 +75,14 @@ impl PendingCommands {
             return;
         }
         if let Some(sender) = self.waiting.lock().by_serial.remove(&request.serial) {
-            // The request may have been given up.
+            // Ignore a send error, because the proposer may have stopped waiting.
             let _ = sender.send(SettledCommand { index, outcome });
         }
     }
 }
 
-/// Converts a request ID to the form that marks a soft purge, with `boot` set to [`SOFT_PURGE_BOOT`]. The real boot counter is mixed into
-/// the high bits of `serial`, so a purge from before a restart cannot complete a current request.
+/// Marks a request ID as that of a soft purge, by replacing its restart counter `boot` with [`SOFT_PURGE_BOOT`]. The real counter is mixed
+/// into the high bits of `serial`, so that a purge from before a restart is not mistaken for a current request.
 pub(crate) fn to_soft_purge_id(request: RequestId) -> RequestId {
     RequestId {
         boot: SOFT_PURGE_BOOT,

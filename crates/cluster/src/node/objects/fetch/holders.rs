@@ -1,4 +1,4 @@
-//! Reads an object from its holders, as the upstream of a copy.
+//! Downloads an object from the members that hold it, to make a local copy.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ pub(super) struct HolderReader {
     entry: Arc<ObjectEntry>,
     others: std::vec::IntoIter<RaftId>,
     current: Option<(RaftId, Pull<ObjectInfo>)>,
-    /// Whether the whole object came from one member. Its digest was then checked while it arrived.
+    /// Whether the whole object came from one member. If so, the transfer has already verified the object's digest.
     is_from_one: bool,
     failure: ClusterError,
 }
@@ -75,7 +75,7 @@ impl Upstream for HolderReader {
                 Err(error) => {
                     self.current = None;
                     if matches!(error, ClusterError::Store(StoreError::Digest)) {
-                        // The next holder cannot continue after wrong bytes.
+                        // Do not resume from the next member after a digest mismatch, because the bytes already received are wrong.
                         return Err(error);
                     }
                     self.failure = error;

@@ -1,7 +1,7 @@
 //! Pass-through transfers, which stream bytes from other members to one reader without storing them locally.
 //!
-//! Each part of the range takes a new transfer permit. A slow reader releases its permit until it has caught up, so that it does not block
-//! other readers.
+//! A range is fetched in parts, and each part takes a new permit from the limit on concurrent transfers. A slow reader releases its permit
+//! until it has caught up, so that it does not block other readers.
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,17 +22,19 @@ use crate::node::objects::replicas::Replicas;
 const BUFFERED_CHUNKS: usize = 16;
 /// The timeout after which the transfer to a client that has stopped reading is ended.
 const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// If a client reads nothing for this long, its transfer permit is released for other readers.
+/// If a client reads nothing for this long, its transfer is paused and gives its concurrency permit to other readers.
 const PERMIT_IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Number of free chunk slots that the client's buffer needs before the transfer resumes.
 const FREE_SLOTS_TO_RESUME: usize = BUFFERED_CHUNKS / 2;
-/// Maximum number of bytes fetched per transfer permit, so that a long range does not block other readers.
+/// Maximum number of bytes fetched before a transfer must queue for a new concurrency permit, so that a long range does not block other
+/// readers.
 const MAX_BYTES_PER_PERMIT: u64 = 4 << 20;
 
 pub(super) type PassageChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
 
-/// Spawns a task that streams `range` of an object from other members to a client. `stored` reports the outcome of a concurrent fetch of
-/// the same object, if any. Once that fetch has stored the object, the rest is read locally.
+/// Spawns a task that streams `range` of an object from other members to a client. The task holds the concurrency permit `turn`. `stored`
+/// watches a concurrent fetch of the same object, if any. Once that fetch has stored the object, the stream ends and the client reads the
+/// rest locally.
 pub(crate) fn spawn_pass_through(
     replicas: &Arc<Replicas>,
     entry: &Arc<ObjectEntry>,
@@ -63,7 +65,7 @@ impl Passage {
         let mut peer = peers.next();
         let mut failure = no_holder_error();
         while !self.range.is_empty() {
-            // Wait for room before taking a turn.
+            // Wait for space in the client's buffer before taking a transfer permit, so that a slow client does not hold the permit.
             match timeout(CLIENT_STALL_TIMEOUT, self.sender.reserve_many(FREE_SLOTS_TO_RESUME))
                 .await
             {
@@ -107,7 +109,7 @@ impl Passage {
         let mut pull = self.replicas.transfers.pull(peer, object, part_len, sort).await?;
         check_digest(peer, pull.about(), &self.entry)?;
         while let Some(chunk) = pull.next_chunk().await? {
-            // This chunk is fetched again in the next turn.
+            // If the client is too slow, drop the chunk and release the transfer permit. The next call fetches the chunk again.
             let Ok(Ok(room)) = timeout(PERMIT_IDLE_TIMEOUT, self.sender.reserve()).await else {
                 return Ok(());
             };

@@ -1,4 +1,4 @@
-//! Committed entries that are not applied yet, within a limit.
+//! A size-limited queue of Raft entries that are committed but not yet applied.
 use std::collections::VecDeque;
 
 use crate::consensus::Committed;

@@ -1,4 +1,4 @@
-//! How Raft's thread passes committed entries to the applying thread, and keeps new ones back while too many wait.
+//! Passes committed entries from the Raft thread to the applying thread, and defers new append messages while the backlog is full.
 use crossbeam_channel::TrySendError;
 use raft::prelude::{Message, MessageType};
 
@@ -7,10 +7,11 @@ use crate::error::ClusterError;
 use crate::net::{Held, Lane};
 use crate::node::threads::applier::ApplierTask;
 
-/// Maximum number of entry batches that are queued for the applying thread. The queue is larger (`TASKS` in `start.rs`), which leaves slots
-/// for snapshot tasks and for [`Driver::send_after_backlog`], which queues the whole backlog.
+/// Maximum number of entry batches that are normally queued for the applying thread. The queue itself is larger (`APPLIER_QUEUE_CAPACITY`).
+/// The extra slots are for snapshot tasks and for [`Driver::send_after_backlog`], which queues the whole backlog at once.
 const MAX_QUEUED_BATCHES: usize = 8;
-/// Maximum number of append messages that are deferred while the backlog is full. A leader never has this many unacknowledged.
+/// Maximum number of append messages that are deferred while the backlog is full. A leader never has this many unacknowledged messages in
+/// flight, so the limit is only a safeguard.
 const MAX_DEFERRED_APPENDS: usize = 1024;
 
 impl Driver {
@@ -39,7 +40,8 @@ impl Driver {
     }
 
     /// Defers a leader's append message while the backlog is full, or returns the message if it can be handled now. A deferred message
-    /// stays charged to the leader's memory budget, which applies backpressure without blocking votes and heartbeats.
+    /// keeps `held`, its share of the memory allowed for the sender's messages. This slows the leader's appends without blocking votes and
+    /// heartbeats.
     pub(super) fn defer_if_backlog_full(
         &mut self,
         lane: Lane,
@@ -51,7 +53,7 @@ impl Driver {
         if !(adds && waits) {
             return Some((message, held));
         }
-        // Raft repeats lost messages.
+        // Drop the message if too many are already deferred. Raft resends lost messages.
         if self.state.late.len() < MAX_DEFERRED_APPENDS {
             self.state.late.push_back((lane, message, held));
         }

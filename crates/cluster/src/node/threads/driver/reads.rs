@@ -57,8 +57,8 @@ impl Driver {
             (Some(Reader::Barrier(answer)), index) => reply(answer, index.ok_or(not_leader)),
             (Some(Reader::Leases(round)), None) => self.state.lease.failed(round),
             (Some(Reader::Leases(round)), Some(index)) => {
-                // The grant requires everything committed by now, not only up to the confirmed index: a member that serves must have
-                // applied every purge that was acknowledged since.
+                // Make the lease require the current commit index, not only the confirmed read index. Purges may have been acknowledged
+                // since that read index, and a member must apply them before it serves.
                 let commit = self.core.commit_index();
                 for (member, grant) in self.state.lease.confirmed(round, index, commit, now) {
                     if let Some(answer) = self.state.asks.remove(&member) {
@@ -86,7 +86,7 @@ impl Driver {
                 Err(refused) => reply(answer, Err(refused)),
                 Ok(()) => match lease.wait_for(index, now) {
                     Wait::Released => reply(answer, Ok(())),
-                    // Checked again after every report and every tick.
+                    // Keep the request queued. It is checked again after every tick, and whenever a member reports its applied index.
                     Wait::Until(_) | Wait::NotLeader => self.state.releases.push((index, answer)),
                 },
             }

@@ -1,4 +1,4 @@
-//! Raft's clock. An idle follower sleeps through the ticks that only advance a counter, and counts them when it wakes up.
+//! Schedules Raft's ticks. An idle follower sleeps through ticks that would only advance a counter, and runs them when it wakes up.
 use std::time::Instant;
 
 use super::{Driver, TICK};
@@ -8,7 +8,7 @@ use crate::error::ClusterError;
 #[derive(Debug)]
 pub(super) struct TickSchedule {
     next: Instant,
-    /// Number of ticks from `next` on for which the thread does not wake up.
+    /// Number of upcoming ticks that the thread sleeps through. They are run late, when the thread next wakes up.
     deferred: u32,
 }
 
@@ -23,7 +23,7 @@ impl TickSchedule {
         self.next + TICK * ticks
     }
 
-    /// Takes one deferred tick, if its time has passed.
+    /// Consumes one tick that the thread has slept through. Returns `false` if no such tick is due at `now`.
     fn take_deferred(&mut self, now: Instant) -> bool {
         let is_due = self.deferred > 0 && now >= self.next;
         if is_due {
@@ -33,11 +33,11 @@ impl TickSchedule {
         is_due
     }
 
-    /// Takes the next tick, if its time has passed.
+    /// Returns whether a tick is due at `now`. If so, also schedules the following tick.
     fn take(&mut self, now: Instant) -> bool {
         let is_due = now >= self.next;
         if is_due {
-            // After a delay, missed ticks are not made up, because that would cause elections.
+            // Skip the ticks that were missed during a stall, because a burst of ticks would trigger needless elections.
             self.next = (self.next + TICK).max(now);
         }
         is_due
@@ -45,20 +45,22 @@ impl TickSchedule {
 }
 
 impl Driver {
-    /// Returns the number of ticks that the thread may sleep through. It is zero until the whole log has been applied and published.
+    /// Returns the number of Raft ticks that the idle thread may sleep through. It is zero while a snapshot is being fetched, and until the
+    /// whole log is applied and the resulting state is published to other threads.
     pub(super) fn deferrable_ticks(&self) -> u32 {
         let is_idle = self.state.published == self.core.last_index() && !self.state.fetching;
         if is_idle { self.core.deferrable_ticks() } else { 0 }
     }
 
-    /// Passes the peers' messages and the ticks that are due to Raft.
+    /// Feeds Raft the queued messages from peers, and any ticks that are due at `now`.
     pub(super) fn advance(
         &mut self,
         ticks: &mut TickSchedule,
         now: Instant,
     ) -> Result<(), ClusterError> {
         let mut has_ticked = false;
-        // Before the messages, or the time before a heartbeat would count as silence after it.
+        // Run the deferred ticks before handling messages. If they ran after a heartbeat, Raft would count them as time without a
+        // heartbeat.
         while ticks.take_deferred(now) {
             self.core.tick();
             has_ticked = true;
