@@ -176,7 +176,9 @@ impl<'a> Walk<'a> {
             }
         }
         let used = end > HEADER_BYTES;
-        if used || self.used.is_empty() {
+        // Writing resumes in the last segment with a complete batch, or in the first segment if the log has no such batch.
+        let may_resume_here = used || self.used.is_empty();
+        if may_resume_here {
             self.broken = (header.generation, at);
         }
         // Unused space does not mark the end of the log, because the writer moves to the next segment when a batch does not fit. The log is
@@ -189,7 +191,7 @@ impl<'a> Walk<'a> {
             // still holds old records.
             torn += len_without_zeros(data).saturating_sub(at) as u64;
         }
-        if used {
+        if may_resume_here {
             self.torn = torn;
             self.dirty = torn > 0;
         } else {

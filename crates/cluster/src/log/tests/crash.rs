@@ -79,6 +79,17 @@ fn a_write_that_stopped_after_any_byte_is_cut() {
     }
 }
 
+/// The batch is longer than a page, so the padding of the next one does not overwrite its remains.
+#[test]
+fn a_torn_first_batch_is_erased() {
+    let disk = SimulatedDisk::default();
+    let (mut log, empty) = open(&disk).unwrap();
+    append(&mut log, of(&entries(1..=40, 1, 200)));
+    drop(log);
+    disk.edit(&disk.names(".log")[0], |bytes| bytes[1024..1536].fill(0));
+    goes_on(&disk, &empty, None);
+}
+
 /// The disk may write the sectors of a batch in any order before the power fails.
 #[test]
 fn any_sectors_of_a_batch_that_was_not_flushed_may_be_missing() {
