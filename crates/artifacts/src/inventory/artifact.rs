@@ -34,7 +34,8 @@ pub struct Artifact {
     /// Whether this is a signature or OCI referrer of another image. Such an artifact is listed only when requested by tag or digest.
     pub(super) is_attached: bool,
     /// The records (file lists and metadata) that the ledger has for this version. A package has one record per index that lists it.
-    pub(crate) records: Vec<ArtifactRecord>,
+    /// The artifacts of one image share them, because a record lists all tags and a copy per tag would take quadratic space.
+    pub(crate) records: Arc<Vec<ArtifactRecord>>,
     /// The former names of a renamed model. Filled in only during an export.
     pub(crate) aliases: Vec<String>,
     /// The digests of the lock files that need this package. Filled in only during an export.

@@ -60,7 +60,7 @@ impl StoredRepository {
             fallback_for: Vec::new(),
             attachments: Vec::new(),
             is_attached: false,
-            records: Vec::new(),
+            records: Arc::default(),
             aliases: Vec::new(),
             locks: BTreeSet::new(),
             is_listed: false,

@@ -1,5 +1,6 @@
 //! [`Inventory`]: gathers the keys of all caches, and has the artifacts of each repository derived from them.
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 
 use straightway_ledger::{ItemId, RepositoryId};
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, StoredRecord};
@@ -327,16 +328,16 @@ async fn list_versions(
         &sightings,
         !caches.missing_members().is_empty(),
     );
-    let mut records: HashMap<_, Vec<_>> = HashMap::new();
+    let mut records: HashMap<_, Arc<Vec<_>>> = HashMap::new();
     for StoredRecord { artifact, tags, .. } in &repository.records {
         let record = ArtifactRecord { tags: tags.keys().cloned().collect(), ..artifact.clone() };
-        records.entry(&artifact.version).or_default().push(record);
+        Arc::make_mut(records.entry(&artifact.version).or_default()).push(record);
     }
     for version in &mut versions {
         version.records = version
             .revision
             .as_ref()
-            .and_then(|revision| records.remove(revision))
+            .and_then(|revision| records.get(revision).cloned())
             .unwrap_or_default();
     }
     versions.sort_by_key(Artifact::is_default);

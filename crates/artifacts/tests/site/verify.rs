@@ -7,7 +7,7 @@ use std::time::Duration;
 use straightway_artifacts::commands::{CheckState, VerifyReport};
 
 use crate::run::{falsify_body, flip_body};
-use crate::scenario::{Setup, Target};
+use crate::scenario::{Command, Setup, Target};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};
 use crate::{ONE_TEST, bundles, offline_site};
@@ -118,4 +118,25 @@ fn the_service_mends_the_documents_and_files_of_a_version_without_a_keep() {
         verify(&site, version, CheckState::Mended);
         assert_eq!(keys(&site), stored);
     }
+}
+
+#[test]
+fn an_imported_image_with_two_tags_must_be_complete() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let image = Repository::Image;
+    let version = image.version(0);
+    let site = Site::start(Setup { is_offline: false, ..offline_site(1) }).expect("a node");
+    site.service.state().tags.insert(image, version.number);
+    site.succeeds(0, Command::Import(version, None));
+    let path = image.tag_path().replace("latest", "stable");
+    let pulling =
+        site.machines[0].spawn(|node| async move { node.download(image, &path, None).await });
+    site.finish(pulling).expect("an end").expect("a manifest");
+    site.timeline.pass(MOMENT);
+    let layer = &version.files()[2];
+    site.lose_keys(0, site.keys(0).into_iter().filter(|key| key.contains(&layer.digest)));
+    let running = site.machines[0].spawn(|node| async move { node.verify("docker:".into()).await });
+    let report = site.finish(running).expect("an end").expect("a report");
+    assert_eq!(report.artifacts[0].state, CheckState::Missing, "{report:?}");
 }

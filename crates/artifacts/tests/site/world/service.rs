@@ -134,7 +134,7 @@ impl ServiceState {
 
     /// The version that a tag, a commit or a digest names.
     fn resolve(&self, repository: Repository, reference: &str) -> Option<Version> {
-        let is_tag = matches!(reference, "main" | "latest");
+        let is_tag = matches!(reference, "main" | "latest" | "stable");
         self.published(repository).find(|version| {
             version.revision() == reference || is_tag && *version == self.tagged(repository)
         })
