@@ -54,7 +54,7 @@ pub(crate) enum OutputLocation {
 /// A sink had no room for a write.
 pub(crate) struct SinkFull;
 
-/// Lets `write` append to a buffer, and returns the number of bytes. The buffer does not change on an error.
+/// Calls `write` with a sink that appends to `into`, and returns the number of bytes appended. On an error, `into` is unchanged.
 ///
 /// # Errors
 /// [`CodecError::Full`], and that of `write`.

@@ -29,8 +29,8 @@ pub struct ObjectKey {
 pub enum PrefixScope {
     /// The prefix lies inside this model's folder, whether the model is stored or not.
     Inside(ModelFolder),
-    /// The prefix ends before a model's folder is complete, as `org/mo` does, so it is matched against the stored models. Contains the
-    /// folder formed by appending `/` to the prefix, if that is valid.
+    /// The prefix stops short of a complete model folder, so it must be matched against the stored models. An example is `org/mo`. The
+    /// field holds the prefix plus a slash (`org/mo/`), if that is a valid model folder.
     Above(Option<ModelFolder>),
 }
 

@@ -19,7 +19,8 @@ pub enum MemberCall {
     /// Asks the member to apply the keeps (entries that protect files from eviction) in the Raft log. Only members that run an earlier
     /// release send this call.
     Follow {
-        /// The names of the keeps that the caller waits for. This release ignores the list and catches up on the whole log.
+        /// The names of the eviction protection entries (keeps) that the caller wants applied. This release ignores the list and applies
+        /// the whole Raft log.
         names: Vec<String>,
     },
     /// Asks the member to wait until its pending response writes have finished.
@@ -46,7 +47,8 @@ pub enum MemberCall {
     Pass {
         /// The ID of the replication pass. Repeating the call with the same ID polls that pass instead of starting another.
         number: u64,
-        /// The names of the keeps or leases whose files to replicate, or `None` for all.
+        /// Limits replication to the files of these keeps or leases (named sets of files that are protected from eviction). `None` means
+        /// all of them.
         names: Option<Vec<String>>,
         /// The ID of a member that is being removed from the cluster, and so must not be assigned replicas. `Some(0)` cancels the removal.
         leaving: Option<u64>,
@@ -161,8 +163,8 @@ impl MemberAnswer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
-    /// The cluster has not switched to a ledger yet. The member builds its copy from the keeps that an earlier release wrote to the Raft
-    /// log.
+    /// The cluster has not migrated to the ledger format yet. The member derives its ledger from the eviction protection entries (keeps)
+    /// that an earlier release wrote to the Raft log.
     Unswitched,
     /// The cluster has just adopted another member's copy as its ledger. This member has yet to fetch that ledger, but has missed no
     /// change.
@@ -215,7 +217,8 @@ pub struct ReadBackReport {
     pub(crate) next: Option<ReadBackCursor>,
 }
 
-/// When a node last verified a file by reading it from disk. To combine several copies, take the minimum.
+/// When a node last verified a file by reading it from disk. The order is `Never < At(_) < Absent`, so the minimum over several copies
+/// gives the least recently verified one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LastCheck {
@@ -247,7 +250,7 @@ pub struct ReadBackCursor {
 /// The capacity and replication settings that a voting member advertises, from which members compute where replicas go.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MemberOffer {
-    /// The voter's capacity for kept files, or `None` if the voter has not loaded its routes yet.
+    /// The member's capacity for files that are protected from eviction. `None` if the member has not loaded its routes yet.
     pub(crate) capacity: Option<KeepCapacity>,
     /// The voter's capacity in bytes for files that are not kept. `None` if the voter runs the previous release, which omits this field.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -41,7 +41,7 @@ pub(crate) struct VerifiedPages {
     writers: OtherWriters,
     /// The size of the address range that one page table maps, in bytes.
     span: usize,
-    /// The distance in bytes from the preceding page table boundary to the start of the `witness` mapping: `address % span`.
+    /// The byte offset at which the tracker's own file mapping (`witness`) starts within its first page table: `address % span`.
     skew: usize,
     tables: RwLock<BTreeMap<usize, Arc<VerifiedBits>>>,
     /// A round-robin queue of the tracked page table numbers. [`Self::sweep`] takes the next candidate for release from the front.
@@ -121,9 +121,9 @@ impl VerifiedPages {
         })
     }
 
-    /// Calls `read`, which loads a folio (a large page), while blocking verification of the range `folio`. An evicted page is recognized by
-    /// being unmapped. A concurrent verification would map the whole new folio, so its reloaded pages could wrongly count as still
-    /// verified.
+    /// Calls `read` to load a folio (a large page), and blocks verification of the range `folio` meanwhile. The tracker knows that a page
+    /// was evicted only because the page is no longer mapped. A concurrent verification would map the whole new folio and so hide the
+    /// eviction. The reloaded pages could then wrongly count as verified.
     pub(crate) fn with_checks_blocked<T>(
         &self,
         file: &File,
@@ -224,8 +224,8 @@ impl VerifiedPages {
         self.tables.write().entry(number).or_insert_with(new).clone()
     }
 
-    /// Checks the next tracked page table, and frees it if it is empty or too many tables are tracked. Skips a table that is in use. The
-    /// kernel would otherwise keep empty page tables until the file is unmapped.
+    /// Tries to free the next tracked page table, because the kernel keeps even empty page tables until the file is unmapped. The table is
+    /// freed if it is empty, or if too many tables are tracked. A table that is in use is skipped.
     fn sweep(&self, file: &File) {
         let Some(number) = self.order.lock().pop_front() else { return };
         let mut has_pages = self.is_known_mapped(&self.table_range(number));

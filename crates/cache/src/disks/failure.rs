@@ -12,7 +12,8 @@ use crate::error::CacheError;
 /// The number of consecutive failed health checks after which a disk is taken out of service. The threshold is high so that brief faults
 /// are tolerated, because a removed disk loses all objects that are not protected from eviction.
 pub(super) const MAX_FAILED_CHECKS: u32 = 30;
-/// A disk fails its health check if an operation has been pending for this long, plus one second per consecutive failed check.
+/// A disk fails its health check if an operation has been pending for this long. Each consecutive failure raises the threshold by one
+/// second, so that the checks keep failing only if the same operation stays stuck.
 const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 
 impl Disks {
@@ -64,8 +65,8 @@ impl Disks {
     }
 }
 
-/// Checks the health of one disk, and fails if it is stalled. After new I/O errors, also tests a read and a flush. Flushes too if objects
-/// were dropped from the index since the last flush.
+/// Checks the health of one disk, and fails if the disk is stalled. If there are new I/O errors, also tests a read and a flush. If objects
+/// were dropped from the index since the last flush, flushes the disk even without errors.
 async fn check_health(slot: &DiskSlot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
     // Raise the threshold by one second per failed check, so that the checks keep failing only if the same operation stays stuck. A disk

@@ -40,8 +40,8 @@ impl Disks {
     /// Opens several disks as one cache. A disk that missed changes while it was absent loses all objects that are not protected from
     /// eviction. Missing or failing disks are skipped, as long as one disk works.
     ///
-    /// `witness` is the path of a file with an extra copy of the list of member disks. It reveals an outdated disk even if no other disk is
-    /// present. The returned `bool` is true if the first disk is the same as in the previous run.
+    /// Each disk stores the list of member disks, and the file at `witness` holds an extra copy. That copy reveals an outdated disk even if
+    /// no other disk is present. The returned `bool` is true if the first disk is the same as in the previous run.
     ///
     /// # Errors
     /// [`CacheError::OtherCache`] if a disk belongs to another cache, and [`CacheError::KeepsAtStake`] if starting would put kept objects
@@ -341,8 +341,8 @@ pub(super) fn format_with_source(error: &CacheError) -> String {
     }
 }
 
-/// Writes the merged membership list to each disk in `found` that had left the set. Must run before any disk is erased, because that disk
-/// may hold the only record of another disk's departure.
+/// Writes the merged list of member disks to each returning disk, meaning a disk in `found` that had left the set. Call this before erasing
+/// any disk, because the disk to be erased may hold the only record that another disk had left.
 async fn write_roster_to_departed(found: &[FoundDisk], known: &Roster) {
     let departed = found.iter().filter(|disk| known.departed.contains(&disk.slot.id));
     let next_roster = known.with_members(found.iter().map(|disk| disk.slot.id).collect());

@@ -73,8 +73,8 @@ pub(super) struct FrameTable {
     history: UseHistory,
 }
 
-/// The minimum length of the probation queue (new frames) in a cache of `limit` frames. Normally `limit / 8`, but up to a quarter in a
-/// small cache, because read-ahead data waits in this queue.
+/// Returns the minimum length of the probation queue, which holds new frames, in a cache of `limit` frames. This is normally `limit / 8`. A
+/// small cache uses up to `limit / 4`, because the queue must have room for data that was read ahead.
 pub(super) fn probation_frames(limit: usize) -> usize {
     limit.div_ceil(4).min(48).max(limit / 8)
 }

@@ -73,7 +73,8 @@ impl SortedRun {
         Ok(Self { number, parts: found, size, recent: RecentReads::default() })
     }
 
-    /// Finds the `(part, data block)` at which to start scanning for `from`. The first name `>= from` is in that block or the next.
+    /// Finds the block at which a scan for `from` should start. The first entry `>= from` is in that block or the next. A run is stored in
+    /// parts of up to 1 MiB, so the result is `(part index, block index within the part)`.
     pub(super) fn search(&self, blobs: &dyn BlobStore, from: &[u8]) -> io::Result<(usize, usize)> {
         let number = self.parts.partition_point(|part| *part.first <= *from).saturating_sub(1);
         let Some(part) = self.parts.get(number) else { return Ok((0, 0)) };
@@ -172,7 +173,8 @@ impl RunWriter {
     }
 }
 
-/// Returns the shortest prefix `p` of `name` with `before < p <= name`.
+/// Returns a short key that separates two adjacent blocks: the shortest prefix `p` of `name` with `before < p <= name`. For example,
+/// `apple` and `apricot` give `apr`.
 fn separator<'a>(before: &[u8], name: &'a [u8]) -> &'a [u8] {
     let shared = before.iter().zip(name).take_while(|(a, b)| a == b).count();
     &name[..name.len().min(shared + 1)]

@@ -13,11 +13,12 @@ use super::decide::{self, MAX_CHECK_INTERVAL};
 use super::hidden::{BALLAST_CHECK_INTERVAL, HiddenLimit};
 use super::system::{MemoryReading, SystemMemory};
 
-/// The memory monitor stops polling while the RAM cache is idle, unless memory pressure has pushed the cache's limit below this size.
-/// Normally the next allocation wakes the monitor. A smaller cache might never allocate, so its limit would never recover.
+/// The lowest RAM cache limit at which the memory monitor may sleep. While the cache is idle, the monitor normally sleeps until the next
+/// allocation. If memory pressure has pushed the limit below this size, that allocation might never come. The monitor then keeps polling,
+/// so that the limit can recover.
 const MIN_IDLE_LIMIT_BYTES: u64 = 64 << 20;
-/// Available memory is measured again each time the RAM cache has allocated this many bytes. Polling alone is not enough, because its
-/// interval accounts only for allocations by other processes.
+/// Available memory is measured again each time the RAM cache has allocated this many bytes. Periodic polling is not enough, because its
+/// interval is chosen to keep up with other processes, not with the cache's own growth.
 const GROWTH_STEP_BYTES: u64 = 32 << 20;
 /// Delay before retrying a failed measurement of the available memory.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -115,8 +116,9 @@ impl MemoryBudget {
         FrameAllowance { limit, pause }
     }
 
-    /// Requests `bytes` more memory for the RAM cache, whose current size is `resident` bytes. Returns the size to which available memory
-    /// lets the cache grow, or `None` if the request is denied. Usually makes no system call, or one if a cgroup limit is unreadable.
+    /// Asks whether the RAM cache may grow by `bytes` from its current size of `resident` bytes. If so, returns the maximum cache size that
+    /// the available memory allows. Otherwise returns `None`. This usually needs no system call. If a cgroup limit is unreadable, it
+    /// usually needs one.
     pub(crate) fn try_grow(&self, resident: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let is_full = |state: &State| state.hidden.as_ref().is_some_and(HiddenLimit::is_full);
@@ -147,9 +149,9 @@ impl MemoryBudget {
         Some(state.ceiling())
     }
 
-    /// Whether using `bytes` of memory, including the RAM cache, would cut into the reserve that must stay free. Also `true` once the
-    /// process has hit a cgroup limit that it cannot read. Always `false` if the RAM cache is disabled, because memory is not measured
-    /// then.
+    /// Whether a total memory use of `bytes`, which includes the RAM cache, would leave too little memory free. If the process has ever hit
+    /// a cgroup limit that it cannot read, returns `true` for any size. If the RAM cache is disabled, memory is not measured and the result
+    /// is always `false`.
     pub(crate) fn exceeds_ceiling(&self, bytes: u64) -> bool {
         let state = self.state.lock();
         let is_unknown = state.hidden.as_ref().is_some_and(HiddenLimit::was_reached);
@@ -161,8 +163,9 @@ impl MemoryBudget {
         self.for_page_cache.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Tests for a cgroup limit that the process cannot read, by refilling a block of reclaimable probe memory (the ballast). If the block
-    /// does not fit and no readable limit explains that, lowers the RAM cache's limit. `resident` is that cache's size in bytes.
+    /// Probes for a cgroup memory limit that the process cannot read. The probe refills the ballast, a block of memory that the kernel
+    /// reclaims when a cgroup is full. If the ballast does not fit although the readable limits have room, a hidden limit has been reached,
+    /// and the RAM cache's limit is lowered. `resident` is the RAM cache's size in bytes.
     fn probe_hidden_limit(&self, state: &mut State, resident: u64) {
         let Some(hidden) = state.hidden.as_mut().filter(|_| !state.is_at_limit) else { return };
         let missing = hidden.restore_ballast();

@@ -38,8 +38,9 @@ const OPEN: u64 = 1;
 const SEALED: u64 = 2;
 const DRAINING: u64 = 3;
 
-/// Lock-free pin counts, which stop a segment from being reused while it is read. Each region has one atomic word with a state, a pin count
-/// and a sequence number.
+/// Lock-free pin counts, which stop a segment from being reused while it is read. A segment is a run of regions (fixed-size units of the
+/// cache file). Each region has one atomic word with a state, a pin count and a sequence number. A segment uses the word of its first
+/// region.
 #[derive(Debug)]
 pub(crate) struct PinTable {
     words: Box<[AtomicU64]>,
@@ -57,8 +58,9 @@ impl PinTable {
         }
     }
 
-    /// Pins the segment that contains `region`, if the low bits of its sequence number still equal `seq_low`. Returns the segment's first
-    /// region (for [`Self::unpin`]) and its full sequence number.
+    /// Pins a segment, unless it has been freed or reused. `region` is any of the regions (fixed-size units of the cache file) in the
+    /// segment. `seq_low` holds the expected low bits of the segment's sequence number. Returns `(first region, full sequence number)`.
+    /// Pass that first region to [`Self::unpin`].
     pub(crate) fn try_pin(&self, region: u32, seq_low: u64) -> Option<(u32, u64)> {
         let leader_of = self.leaders.get(region as usize)?;
         let leader = leader_of.load(Ordering::Acquire);
@@ -88,13 +90,13 @@ impl PinTable {
         false
     }
 
-    /// Releases a pin of [`Self::try_pin`] or [`Self::pin_leader`].
+    /// Releases a pin taken by [`Self::try_pin`] or [`Self::pin_leader`]. `leader` identifies the segment by its first region.
     pub(crate) fn unpin(&self, leader: u32) {
         self.words[leader as usize].fetch_sub(PIN_ONE, Ordering::AcqRel);
     }
 
-    /// Whether `region` still belongs to a segment whose sequence number has the low bits `seq_low`. Only a hint, because nothing is
-    /// pinned.
+    /// Whether a stored location is still valid, meaning that its segment has not been freed or reused. `region` locates the segment, and
+    /// `seq_low` holds the expected low bits of the segment's sequence number. The result is only a hint, because nothing is pinned.
     pub(crate) fn is_current(&self, region: u32, seq_low: u64) -> bool {
         let Some(leader) = self.leaders.get(region as usize) else { return false };
         let Some(word) = self.words.get(leader.load(Ordering::Acquire) as usize) else {
@@ -104,7 +106,8 @@ impl PinTable {
         state(word) != FREE && word & ((1 << SEQ_LOW_BITS) - 1) == seq_low
     }
 
-    /// Registers a new segment with sequence number `seq`, made of `regions` free regions starting at `leader`.
+    /// Registers a new segment with sequence number `seq`. A segment is a run of regions (fixed-size units of the cache file). `leader` is
+    /// the index of its first region, and `regions` is their count. All of them must be free.
     pub(crate) fn open(&self, leader: u32, regions: u32, seq: u64) {
         self.extend(leader, leader..leader + regions);
         self.update(leader, |word| (OPEN << STATE_SHIFT) | (word & PIN_MASK) | (seq & SEQ_MASK));
@@ -127,8 +130,9 @@ impl PinTable {
         self.set_state(leader, DRAINING);
     }
 
-    /// Frees the segment that starts at region `leader`, if it is marked as draining and has no pins. Returns whether it was freed. A
-    /// thread that unpins the segment after a failed call sees all of the caller's earlier writes, such as a request for space.
+    /// Frees a segment if it is marked as draining (about to be freed) and has no pins. `leader` is the segment's first region. Returns
+    /// whether the segment was freed. Even a failed call has release ordering: a thread that unpins the segment later sees all of the
+    /// caller's earlier writes, such as a request for space.
     pub(crate) fn try_free(&self, leader: u32) -> bool {
         let word = &self.words[leader as usize];
         // Read with a no-op `fetch_or`. A plain load could return a stale value, and would not publish this thread's writes to a later
@@ -155,7 +159,8 @@ impl PinTable {
         all.saturating_sub(self.of_parts.load(Ordering::Relaxed))
     }
 
-    /// Adds `change` to the count of pins on body parts, which [`Self::pins_held`] excludes.
+    /// Adds `change` to the number of pins held on the individual parts of large bodies. [`Self::pins_held`] subtracts that number, so that
+    /// it reports one pin per object.
     pub(crate) fn count_part_pins(&self, change: i64) {
         self.of_parts.fetch_add(change.cast_unsigned(), Ordering::Relaxed);
     }
@@ -251,8 +256,9 @@ mod models {
             assert_eq!(table.pins_held(), 0, "transient pins are all taken off");
         });
     }
-    /// A two-region segment is freed and reused as two segments. The new segment in region 0 has the same low sequence bits as the old one.
-    /// A reader with a stale location in region 1 must not pin it.
+    /// Checks that a reader with an outdated location cannot pin the wrong segment. A segment that spans regions 0 and 1 is freed, and each
+    /// region becomes a new segment. Pinning compares only the low bits of the sequence number, and the new segment in region 0 has the
+    /// same low bits as the old one. A reader that looks up region 1 must still never pin that new segment.
     #[test]
     fn a_region_under_a_new_leader_is_never_pinned_by_the_old_one() {
         const ALIKE: u64 = 1 + (1 << SEQ_LOW_BITS);

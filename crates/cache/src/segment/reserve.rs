@@ -23,7 +23,8 @@ pub(crate) struct SegmentAllocator {
     pub(crate) space: Mutex<AllocatorState>,
     pub(crate) demand: SpaceDemand,
     pub(crate) last_hits: LastHits,
-    /// Number of unfinished write reservations in each segment, indexed by first region. Incremented only while `space` is locked.
+    /// The number of unfinished write reservations in each segment. The index is the segment's position in the file (the number of its
+    /// first region). Incremented only while `space` is locked.
     writers: Box<[AtomicU32]>,
     /// Regions in the data area.
     regions: u32,
@@ -61,8 +62,8 @@ pub(crate) struct SpaceNeed {
     pub(crate) lane: Option<Arc<Lane>>,
 }
 
-/// A guard that gives one large body its own segments, so that removing the body frees whole segments. Dropping the guard lets other
-/// writers fill the last one. See [`crate::segment::space`].
+/// A guard that gives one large body its own segments, so that removing the body frees whole segments. Once the guard is dropped, other
+/// writers may use the free space in the body's last segment. See [`crate::segment::space`].
 #[derive(Debug)]
 pub(crate) struct Lane {
     segments: Arc<SegmentAllocator>,
@@ -118,14 +119,16 @@ fn spare_regions(regions: u32) -> u32 {
     ((regions + 10) / 20).min(3)
 }
 
-/// The low watermark: background eviction starts when fewer regions than this are free.
+/// Returns the amount of free space below which background eviction starts. `regions` is the total space. Both are counted in regions, the
+/// fixed-size units of the cache file.
 pub(crate) fn low_watermark(regions: u32) -> u32 {
     let wanted = (regions / 32).clamp(2, 8).max((regions / 128).min(16));
     wanted.max(spare_regions(regions) + 1).min(regions / 4)
 }
 
 impl SegmentAllocator {
-    /// Creates the allocator for a data area of `regions` regions.
+    /// Creates the allocator. `regions` is the size of the cache file's data area, counted in regions (the fixed-size units that make up
+    /// segments).
     pub(crate) fn new(map: SpaceMap, pins: PinTable, regions: u32) -> Arc<Self> {
         let space = Mutex::new(AllocatorState { map, opens: Vec::new() });
         let writers = (0..regions).map(|_| AtomicU32::new(0)).collect();
@@ -133,8 +136,8 @@ impl SegmentAllocator {
         Arc::new(Self { pins, space, demand: SpaceDemand::default(), last_hits, writers, regions })
     }
 
-    /// Whether the file range cannot change until its segment is freed. True if the range is in the filled portion of a large-object
-    /// segment that has no write in progress.
+    /// Whether the bytes in the file range are guaranteed to stay the same until their segment is freed. The range must lie in the filled
+    /// portion of a segment for large objects, and that segment must have no write in progress.
     pub(crate) fn is_immutable(&self, range: &Range<u64>) -> bool {
         let space = self.space.lock();
         let leader = space.map.filled_segment(range);
@@ -161,7 +164,8 @@ impl SegmentAllocator {
         Arc::new(Lane { segments: self.clone(), body })
     }
 
-    /// Reserves and pins `len` bytes without waiting, but does not use the last `spare` free regions. Returns `None` if there is no room.
+    /// Reserves and pins `len` bytes without waiting. The last `spare` free regions (fixed-size units of the cache file) are left
+    /// untouched. Returns `None` if there is no room.
     pub(crate) fn try_reserve_leaving(
         self: &Arc<Self>,
         spare: u32,

@@ -66,7 +66,8 @@ pub(crate) struct PartWriter {
     windows: WindowKeeper,
 }
 
-/// Minimum length, in parts, at which a body gets dedicated segments instead of being interleaved with concurrent uploads.
+/// Large bodies are written in parts. A body needs at least this many parts to get its own segments. Shorter bodies share segments with
+/// concurrent uploads.
 const MIN_LANE_PARTS: u64 = 8;
 /// Maximum length of a body whose disk write may be batched with others. For longer bodies, the cost of a separate system call is
 /// negligible.
@@ -124,8 +125,8 @@ impl PartWriter {
         self
     }
 
-    /// Appends a full 64 KiB chunk, which must be aligned for the device. If this starts a part's write, waits for the previous part's
-    /// write.
+    /// Buffers a full 64 KiB chunk, which must be aligned for the device. Once enough chunks are buffered, starts writing them as the next
+    /// part of the body, and waits for the previous write to finish.
     pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
         if let Some(share) = &self.share {
             share.note_active(self.writes.catalog.clock.now_ms());
@@ -136,8 +137,8 @@ impl PartWriter {
         self.write_part_if_full(0).await
     }
 
-    /// Starts writing a full part if the buffered bytes, plus `more` bytes that the caller is about to add, exceed the maximum size of a
-    /// final part. Smaller amounts stay buffered, because they may turn out to be the final part.
+    /// Starts writing one part of the body once enough bytes are buffered. The count includes `more` bytes that the caller is about to add.
+    /// A body's last part may be longer than the others, so nothing is written while the bytes would still fit in a last part.
     async fn write_part_if_full(&mut self, more: usize) -> Result<(), CacheError> {
         if self.buffered_bytes_plus(more) <= self.common.divided.max_last_part_bytes() {
             return Ok(());
@@ -150,7 +151,8 @@ impl PartWriter {
         self.start_write(part, keep).await
     }
 
-    /// Charges a non-final part to the upload budget, and requests dedicated segments if the body is long.
+    /// Charges the next part of the body to the disk space budget for uploads in progress. Called for every part except the last. If the
+    /// body is long and is being interleaved with other uploads, also gives it its own segments.
     fn admit_part(&mut self) -> Result<(), CacheError> {
         let writes = &self.writes;
         let divided = self.common.divided;
@@ -173,8 +175,8 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Writes the remaining bytes, and commits all parts except the final batch, which is committed with the object. Returns a guard that
-    /// removes all parts unless [`BodyClaim::disarm`] is called.
+    /// Writes the rest of the body. The body's parts are committed in batches, and the last batch is left to be committed with the object.
+    /// Returns a guard that removes all parts when dropped, unless [`BodyClaim::disarm`] was called.
     pub(crate) async fn finish(mut self, last: BodyTail) -> Result<BodyClaim, CacheError> {
         self.write_part_if_full(last.len()).await?;
         let (part, keep) = self.prepare_last_part(last).await?;
@@ -268,7 +270,8 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Reserves space for the next part, and surrounds its chunks with header and checksums. Also returns a pin on that space.
+    /// Prepares the next part of the body for writing: reserves disk space, and puts a header before the chunks and checksums after them.
+    /// Returns the part, and a guard that pins the reserved space.
     async fn prepare_part(
         &mut self,
         chunks: Vec<Bytes>,

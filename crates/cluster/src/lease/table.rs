@@ -216,9 +216,9 @@ impl LeaseTable {
         Some(self.next_round)
     }
 
-    /// Grants the leases that were requested in `round`, a number from [`Self::confirm_wanted`]. Call this once a majority has confirmed
-    /// this node's leadership at `read_index`. The leases are recorded as starting at `now`, and require members to apply the log up to
-    /// both `read_index` and the current commit index `commit`. Returns each grant with its recipient.
+    /// Grants the leases requested in `round`, and returns `(recipient, grant)` pairs. `round` comes from [`Self::confirm_wanted`]. Call
+    /// this once a majority has confirmed this node's leadership at `read_index`. The leases are recorded as starting at `now`. Before a
+    /// member uses its lease, it must apply the log up to `max(read_index, commit)`, where `commit` is the current commit index.
     ///
     /// If membership changes up to `read_index` are not all recorded yet, the requests are queued for the next round instead.
     pub fn confirmed(

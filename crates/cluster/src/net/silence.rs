@@ -22,9 +22,9 @@ const MESH_TIMEOUT_CHECKS: u32 = 4;
 /// Number of consecutive missed liveness checks after which a peer is disconnected.
 const MAX_MISSED_CHECKS: u32 = 12;
 
-/// Returns the delay before the next ping on a connection that went idle at `time`. All connections ping on a common schedule, to share
-/// wake-ups. One ping and its reply keep both directions alive, so the two peers take turns; `goes_first` selects this node's turn. QUIC
-/// keep-alives cover any gap.
+/// Returns the delay before the next ping on a connection that went idle at `time`. All connections ping on a common schedule, so that the
+/// process wakes up less often. The two peers take turns, because one ping and its reply keep both directions alive. `goes_first` selects
+/// which of the two turns is this node's. If the pings leave too long a gap, QUIC sends its own keep-alive.
 pub(super) fn next_ping_delay(time: Duration, keep_alive: Duration, goes_first: bool) -> Duration {
     let least = keep_alive / 4;
     // Offset the pings from the UDP heartbeats. In a large cluster, sending both at once would lengthen the heartbeats' round trips.

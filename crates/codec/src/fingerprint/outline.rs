@@ -13,20 +13,20 @@ use serde_json::Error;
 pub(super) enum HashCollection {
     /// The collection iterates in the same order in every process.
     FixedOrder,
-    /// The iteration order may differ between processes. `key_hashes` predicts rkyv's hash of each key, assuming a derived `Hash`, so that
-    /// the archived table can be checked for collisions.
+    /// The iteration order may differ between processes. That order affects the archive only if keys collide in rkyv's hash table. To check
+    /// for collisions, `key_hashes` holds the predicted hash of each key, assuming a derived `Hash`.
     RandomOrder { key_hashes: Vec<u64> },
 }
 
-/// A serde serialiser that records a value's contents and types in an order that depends on no
-/// hasher.
+/// A serde serialiser that records a value's contents and types in a canonical form. The output is independent of the iteration order of
+/// hash maps and sets.
 #[derive(Default)]
 pub(super) struct ValueOutline {
     pub(super) bytes: Vec<u8>,
     pub(super) collections: Vec<HashCollection>,
-    /// Hashes the value as rkyv would hash a map key with a derived `Hash`, so that collisions in the archived map can be detected. The
-    /// hash is wrong for keys that contain sequences or arrays. That is safe, because their map is then assumed to depend on iteration
-    /// order.
+    /// Predicts the hash that rkyv computes when this value is a map key, assuming a derived `Hash`. The prediction is used to prove that
+    /// the map has no collisions, and so is archived the same way in any iteration order. For keys that contain sequences or arrays, the
+    /// prediction is wrong. That is safe, because the proof then fails.
     hasher: FxHasher64,
 }
 

@@ -8,8 +8,8 @@ pub(crate) fn new_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc64Nvme)
 }
 
-/// Creates a CRC-32C for detecting corruption in a body that has a digest. Such a body has only one valid version, so it does not need the
-/// CRC-64 of [`new_checksum`], which takes more than twice as long.
+/// Creates a CRC-32C for a body that has a digest. The digest fixes the body's content, so the checksum only has to detect corruption, not
+/// tell versions apart. The CRC-64 of [`new_checksum`] would take more than twice as long.
 pub(crate) fn new_damage_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc32Iscsi)
 }
@@ -21,8 +21,8 @@ pub(crate) struct BodyProgress {
     pub(crate) start: u64,
     /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
     pub(crate) rest: Range<u64>,
-    /// The running checksum of the bytes read. Set if the bytes are not verified yet, or if resuming must compare content because there is
-    /// no safe validator.
+    /// The running checksum of the bytes read. It is set if the bytes are not verified yet. It is also set if the response has no safe
+    /// validator, because a resumed read must then compare checksums to detect a changed body.
     pub(crate) checksum: Option<Box<Digest>>,
 }
 

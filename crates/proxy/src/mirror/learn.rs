@@ -47,7 +47,8 @@ struct Lesson {
     fields: HeaderMap,
 }
 
-/// A stub origin that always returns these headers. Used to cache the response for an image tag under its digest path too.
+/// A stub origin that always returns these headers. After an image manifest is fetched by tag, the mirror requests it by digest from this
+/// stub. That caches the digest URL without contacting the registry.
 #[derive(Debug)]
 struct SameName(HeaderMap);
 
@@ -105,8 +106,9 @@ impl MirrorService {
         url.is_some_and(|url| self.lessons.is_running(url))
     }
 
-    /// Revokes a user's cached access to a repository after the service has refused the user's credentials. Otherwise the cache would serve
-    /// the user again during an outage, and would serve kept files indefinitely if the service later deleted the repository.
+    /// Revokes a user's access to a cached repository after the upstream service has rejected the user's credentials. Without this, the
+    /// user would regain access during an outage. If the service later deleted the repository, the user could even read its
+    /// eviction-protected files indefinitely.
     pub(super) async fn revoke_cached_access(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -159,7 +161,8 @@ impl Lesson {
         self.request.policy().default_lifetime.unwrap_or_default()
     }
 
-    /// Caches the response headers for an image tag under the manifest's digest path too, for the same credentials.
+    /// After an image manifest was fetched by tag, caches the same response headers under the manifest's digest URL. The new entry applies
+    /// to the same credentials as the original.
     async fn cache_under_digest(&self) {
         let reader = self.reader();
         let path = immutable_path(self.preset, &self.mirrored, &self.fields);
@@ -225,11 +228,11 @@ impl Lesson {
     }
 }
 
-/// Prefetches the hub document that says which commit a branch points to. The branch is taken from the request `file`, and `commit` is the
-/// commit that the hub reported for it.
+/// Prefetches the hub document that says which commit a branch points to. `file` is a request for a file on that branch. `commit` is the
+/// commit that the hub reported in its response.
 ///
-/// If `file` was requested by commit ID, fetches the default branch's document, but only if none is cached. A refreshed document could
-/// point to a newer commit whose files the node lacks.
+/// If `file` names a commit instead of a branch, the default branch is used. In that case a cached document is never refreshed, because the
+/// new document could point to a newer commit whose files the node lacks.
 async fn prefetch_branch_info(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
     let is_pinned = file.commit().is_some();
     let revision = if is_pinned { HubRequest::MAIN } else { &file.revision };

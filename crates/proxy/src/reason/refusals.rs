@@ -24,7 +24,7 @@ pub struct UnstoredResponse {
     pub ago_s: u64,
     /// The response's status code, or `None` if no complete response arrived.
     pub status: Option<u16>,
-    /// The body length in bytes. It is only a lower bound if a body of unknown length exceeded the size limit.
+    /// The body length in bytes. If a body of unknown length exceeded the size limit, this is only a lower bound.
     pub len: Option<u64>,
     /// The response headers that prevented caching, or the error message.
     pub evidence: String,
@@ -34,12 +34,14 @@ pub struct UnstoredResponse {
     pub is_outdated: bool,
 }
 
-/// The latest unstored response for each key, with the version of the routing table at that time.
+/// Remembers why the last response for each cache key was not stored. Each entry also holds the routing table's version, to detect that the
+/// routes have been reloaded since.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalTable(BoundedTable<(UnstoredResponse, u64), MAX_KEYS>);
 
 impl RefusalTable {
-    /// Records why a response was not stored. Skips reasons that do not predict the next `GET`, such as a `HEAD` request.
+    /// Records why a response was not stored. A reason is recorded only if it could also apply to the next `GET`. For example, "the request
+    /// was a `HEAD`" is skipped.
     pub(crate) fn record(
         &self,
         request: &ProxyRequest,

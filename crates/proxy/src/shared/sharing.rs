@@ -146,7 +146,7 @@ impl Grant {
     }
 
     /// Adapts the stored headers in `fields` to this client. Private headers, such as cookies, go only to the client that caused the fetch.
-    /// `is_new` is true if the request was a cache miss.
+    /// On a cache miss (`is_new`), that client gets an `Age` header only if the origin sent one.
     pub(crate) fn personalize(&self, fields: &mut HeaderMap, request: &ProxyRequest, is_new: bool) {
         // Strip stored cookies, because entries that older releases cached may contain the cookies of `public` responses.
         if !request.policy().keep_set_cookie && fields.keys().any(|name| name == SET_COOKIE) {

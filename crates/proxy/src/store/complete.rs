@@ -70,7 +70,8 @@ impl<'a> ResponseUpload<'a> {
         })
     }
 
-    /// Starts storing one slice, or the response headers, of a `len`-byte body that is spread across cluster members.
+    /// Starts an upload for a response whose body is spread across cluster members. The upload stores either one slice or the response
+    /// headers. `len` is the length of the whole body.
     pub(crate) fn striped(
         store: &'a ResponseStore,
         request: &'a ProxyRequest,

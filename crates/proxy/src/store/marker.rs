@@ -61,7 +61,8 @@ impl PurgeMarker {
         self.path.exists()
     }
 
-    /// Records a failed purge. A background task creates the marker file, and removes it once all purges in `cache` are durable.
+    /// Records that a purge could not be made durable. A background task then creates the marker file, so that a restart cannot bring the
+    /// purged responses back. The task removes the file once all purges in `cache` are durable.
     pub(super) fn note_failure(self: &Arc<Self>, cache: &TimedCache) {
         let mut failures = 0;
         self.state.send_modify(|state| {
@@ -84,7 +85,8 @@ impl PurgeMarker {
         drop(self.state.subscribe().wait_for(|state| state.exists || state.failures == 0).await);
     }
 
-    /// Waits until the marker file exists, creating it has failed, or all purges have become durable.
+    /// Waits until the attempt to create the marker file has succeeded or failed. Also returns once all purges are durable, because the
+    /// file is then no longer needed.
     pub(super) async fn wait_for_write_attempt(&self) {
         let is_over = |state: &State| state.exists || state.is_refused || state.failures == 0;
         drop(self.state.subscribe().wait_for(is_over).await);
@@ -112,7 +114,8 @@ impl PurgeMarker {
         }
     }
 
-    /// Applies `change` unless another purge has failed since the failure count was `seen`. Returns whether it was applied.
+    /// Applies `change` only if the count of failed purges still equals `seen`, the value that the caller read earlier. Returns whether
+    /// `change` was applied.
     fn change_unless_failed(&self, seen: usize, change: fn(&mut State)) -> bool {
         self.state
             .send_if_modified(|state| (state.failures == seen).then(|| change(state)).is_some())

@@ -170,8 +170,9 @@ pub(super) async fn join(
     Ok((runtime, member))
 }
 
-/// Starts this node as a cluster member, imports or removes the objects cached before it joined, and spawns its background tasks. `peers`
-/// pairs the configured peer list with this node's priority for founding the cluster, or the reason why it must not found one.
+/// Starts this node as a cluster member and spawns its background tasks. Objects that it cached before joining are imported or removed.
+/// `peers` is `(configured peer list, this node's priority for founding the cluster)`. If the node must not found a cluster, the priority
+/// is an `Err` with the reason.
 async fn start_member(
     config: ClusterConfig,
     peers: Option<(PeerList, Result<u64, ClusterError>)>,
@@ -228,8 +229,8 @@ async fn wait_for_all_members(cluster: &Cluster) {
     }
 }
 
-/// Sets the memory limit of the cluster's object catalogue. Call it after importing existing objects, so that the default limit leaves room
-/// for them.
+/// Sets the memory limit of the cluster's object catalogue to `setting`, or to a default. The default takes the catalogue's current size
+/// into account, so call this after importing existing objects.
 pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: &Storage) {
     let default = || default_catalogue_limit(storage.info().capacity, cluster.catalogue().memory());
     cluster.set_catalogue_limit(setting.unwrap_or_else(default));
@@ -237,8 +238,8 @@ pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: 
 
 /// Returns the default memory limit of the cluster's object catalogue: `capacity / 16`, clamped to between 16 MiB and 1 GiB.
 ///
-/// If the catalogue's current size (`found`) minus 4 MiB is larger, returns that value rounded up to a power of two. Rounding gives members
-/// the same limit even if they start at different times.
+/// `found` is the catalogue's current size. If it exceeds that limit by more than 4 MiB, the limit is raised to `found - 4 MiB`, rounded up
+/// to a power of two. Rounding gives members the same limit even if they start at different times.
 fn default_catalogue_limit(capacity: u64, found: u64) -> u64 {
     // Concurrent PUTs can overshoot the limit slightly. This allowance keeps the overshoot from raising the limit at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;

@@ -88,7 +88,8 @@ pub struct Node {
 /// Additional startup options for a node that runs as a standalone process.
 #[derive(Debug, Default)]
 pub(super) struct LaunchOptions {
-    /// Where to reread the configuration on a reload, and the startup configuration as TOML, for detecting changes.
+    /// The sources from which a reload reads the configuration, and the configuration as it was at startup. A reload uses the latter to
+    /// detect changes.
     pub(super) sources: Option<(ConfigSources, toml::Table)>,
     pub(super) inherited: InheritedSockets,
 }

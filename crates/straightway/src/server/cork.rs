@@ -12,8 +12,8 @@ const MIN_BODY_BYTES: u64 = 1 << 20;
 pub(super) struct Cork(bool);
 
 impl Cork {
-    /// Sets `TCP_CORK` if the next write is cached data (`is_stored`) of a large body, and clears it otherwise. Uncached data may be
-    /// followed by a pause, so corking would delay it.
+    /// Sets `TCP_CORK` if the body is large and the next bytes come from the cache (`is_stored`). Otherwise clears it. Uncached bytes may
+    /// be followed by a pause, during which a corked socket would hold them back.
     pub(super) fn before_send(&mut self, tcp: &TcpStream, is_stored: bool, body_len: u64) {
         self.set(tcp, is_stored && body_len >= MIN_BODY_BYTES);
     }

@@ -45,8 +45,8 @@ const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
 const SMALL_FRAMES_BYTES: usize = 512 * 1024;
 /// The send buffer size per stream. One more body chunk may be queued on top of it.
 const SEND_BUFFER_BYTES: usize = 16 * 1024;
-/// Maximum number of body chunks read ahead into memory for a stalled client. This is done when the cache needs the object's disk space,
-/// because a body can unpin its object only while it is polled.
+/// Maximum number of body chunks read ahead into memory for a stalled client. A body pins its object on disk, and can release the pin only
+/// while it is polled. So when the cache needs that disk space, the server polls the body early and buffers the chunk.
 const MAX_FRAMES_AHEAD: usize = 8;
 /// Maximum size of an HTTP/2 request's header list, in bytes. It equals the HTTP/1.1 limit.
 const MAX_HEAD_BYTES: u32 = 16 * 1024;

@@ -19,8 +19,8 @@ struct ImportPlaces {
 }
 
 impl Replicator {
-    /// Decides which members receive an import's files. Files protected from eviction go to the voters assigned to their replicas. Each
-    /// evictable file in `unkept` gets one copy in the remaining space, provided that all such files fit.
+    /// Decides which members receive an import's files. A file that is protected from eviction goes to the members that must store its
+    /// replicas. `unkept` lists the other files. If they all fit in the remaining space, each gets one copy there.
     pub(in crate::keep) async fn import_placement(
         &self,
         unkept: Vec<File>,

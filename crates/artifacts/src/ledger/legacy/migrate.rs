@@ -20,8 +20,8 @@ use crate::ledger::ids::new_id;
 /// purge tags are unknown.
 pub(in crate::ledger) const UNTAGGED_GENERATION: u32 = 0;
 
-/// Adds an earlier release's keeps and artifact records to `ledger`. A keep with no artifact record is stored as a plain list of paths,
-/// until the node identifies its mirror.
+/// Adds an earlier release's artifact records and keeps (entries that protect files from eviction) to `ledger`. If a keep has no artifact
+/// record, it is stored as a plain list of paths until the node finds out which mirror those paths belong to.
 pub(in crate::ledger) fn migrate<'a>(
     ledger: &mut Ledger,
     records: impl Iterator<Item = &'a KeepRecord>,
@@ -103,7 +103,8 @@ fn infer_address(addition: &Addition) -> Option<(MirrorId, Address)> {
     Some((mirror.clone(), Address { ends, key_path: None, former_paths: Vec::new() }))
 }
 
-/// Converts a legacy keep into ledger additions, one for each name under which the keep was requested.
+/// Converts a keep (an entry that protects files from eviction) from the legacy format into additions to the ledger. Returns one addition
+/// for each name that users typed to request the keep. If the keep was imported or has no such name, returns a single addition.
 fn additions_from_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
     let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
     let typed_names = keep.typed_names.iter().map(|typed| Text::from(typed.as_str()));
@@ -159,7 +160,7 @@ fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
     }
 }
 
-/// The tags of a record, each with the time at which it was recorded.
+/// Converts the tags of a legacy artifact record into ledger tags. Yields `(tag, time in milliseconds at which the tag was recorded)`.
 fn tags_of<'a>(
     shelf: &'a KeepRecord,
     record: &'a ShelfRecord,

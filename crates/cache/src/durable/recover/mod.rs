@@ -28,9 +28,11 @@ pub(crate) struct RecoveredState {
     pub(crate) map: SpaceMap,
     pub(crate) journal: ResumePoint,
     pub(crate) purges: RecoveredPurges,
-    /// The input for a search for orphaned body parts, which a crash or a shrunk index may leave behind. `None`: no search is needed.
+    /// The index entries to search for orphans: parts of large bodies that no object refers to. A crash can leave orphans behind, and so
+    /// can shrinking the index. `None` if no search is needed.
     pub(crate) separated: Option<OrphanSearch>,
-    /// The write counter of the sorted key index, as saved at the last shutdown. `None` if that shutdown was not clean.
+    /// The key index's counter of stored objects, saved at the last shutdown so that counting can continue. `None` if that shutdown was not
+    /// clean.
     pub(crate) stored: Option<u64>,
     /// Descriptions of damaged metadata.
     pub(crate) damage: Vec<String>,
@@ -358,8 +360,8 @@ fn read_intact_block(
     })
 }
 
-/// Scans the journal for blocks numbered `seq` or higher, to detect a gap where replay stopped. Returns the highest block number found, and
-/// the highest block number that those blocks report as flushed.
+/// Looks for journal blocks at or after `seq`, the block at which replay stopped. Such blocks mean that the journal has a gap. Each block
+/// also records how far the journal had been flushed. Returns `(highest block number found, highest block number recorded as flushed)`.
 fn scan_ahead(
     device: &dyn Device,
     layout: &FileLayout,

@@ -38,8 +38,8 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_BYTES_PER_SEC: u64 = 64 << 20;
 /// Objects that expire within this many milliseconds are not repaired.
 const MIN_REMAINING_TTL_MS: u64 = 60_000;
-/// Repair starts after a delay of the `repair_after` setting divided by this value, so that restarting members can return and copies in
-/// progress can finish. The delay is clamped between `MIN_REPAIR_DELAY` and [`LATE_COPY_TIMEOUT`].
+/// The `repair_after` setting is divided by this value to get the delay before a repair starts. The delay lets restarting members return
+/// and copies in progress finish. It is clamped between `MIN_REPAIR_DELAY` and [`LATE_COPY_TIMEOUT`].
 const REPAIR_DELAY_DIVISOR: u32 = 10;
 /// The minimum delay before newly missing copies are repaired.
 const MIN_REPAIR_DELAY: Duration = Duration::from_secs(1);
@@ -242,8 +242,8 @@ impl Watch {
             && (self.walk != Walk::Done || !catalogue.short(from.., 1).is_empty())
     }
 
-    /// Starts a repair run, and returns the log index after which to check objects. This is where the previous run ended, or 0 if failed
-    /// repairs are due for a retry.
+    /// Starts a repair run, and returns a log index. The run checks only objects stored after that index. It is normally the index at which
+    /// the previous run ended. If failed repairs are due for a retry, it is 0.
     fn begin_pass(&mut self) -> u64 {
         self.retried = self.should_retry();
         if std::mem::take(&mut self.news) {

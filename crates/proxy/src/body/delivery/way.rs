@@ -17,7 +17,8 @@ pub(super) enum BodyWay {
     Framed,
     /// As slices of the memory-mapped cache file.
     Mapped,
-    /// As short chunks that are safe to read in user space. Each chunk is a copy unless the cache already holds it in memory.
+    /// The body is read in short chunks that are safe to access in user space. Chunks that the cache already holds in memory are shared,
+    /// and the others are copied.
     Copied,
 }
 

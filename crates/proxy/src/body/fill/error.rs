@@ -26,7 +26,8 @@ pub(crate) enum SliceError {
     NoDigest,
     #[error("a slice cannot be hashed")]
     Hashing(#[from] std::io::Error),
-    /// Boxed, so that the result stays small on the path of a hit.
+    /// The origin failed to send a range of the body. The error is boxed to keep the `Result` small, because cache hits return the same
+    /// type.
     #[error("the origin does not send a range")]
     Origin(#[from] Box<OriginError>),
 }

@@ -17,8 +17,8 @@ use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
-    /// Whether another task may have stored a kept (eviction-protected) response under this key since the lookup. Always `false` if the
-    /// origin rejected the client's credentials, because the client loses access either way.
+    /// Whether another task may have stored an eviction-protected response under this key since the lookup. If the origin rejected the
+    /// client's credentials, returns `false`, because the client must lose access even to that newer response.
     pub(super) fn may_be_superseded(&self) -> bool {
         let store = &self.cache.store;
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
@@ -27,9 +27,9 @@ impl OriginFetch {
             && !(self.verdict == AnswerVerdict::Refusal && self.request.is_personal())
     }
 
-    /// Repeats the cache lookup, in case another task stored a response during this fetch. Returns that response if it can be served, and
-    /// otherwise saves it in `self.stale`. `self.seen` still identifies the result of the first lookup, so this fetch may overwrite the
-    /// newer response only with a complete body.
+    /// Repeats the cache lookup, in case another task stored a response during this fetch. If that response can be served, returns it.
+    /// Otherwise saves it in `self.stale`, and this fetch may overwrite it only with a complete body. To enforce that restriction,
+    /// `self.seen` keeps the result of the first lookup.
     pub(super) async fn repeat_lookup(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;
@@ -46,7 +46,8 @@ impl OriginFetch {
         }
     }
 
-    /// Stores the head of a sliced response. Returns `None` if the key was purged, or another task may have stored a kept response first.
+    /// Stores the status and headers of a response whose body is stored separately in slices. Returns `None` if the key was purged. Also
+    /// returns `None` if another task may have stored an eviction-protected response under the key in the meantime.
     pub(super) async fn store_head(
         &mut self,
         head: &Stored,

@@ -26,7 +26,8 @@ pub(super) enum StoreObstacle {
 }
 
 impl OriginFetch {
-    /// Turns an obstacle into the reason why a response is not stored, and records that for `explain`.
+    /// Converts `obstacle`, which prevented caching `response`, into the `Reason` shown to users. Also records that reason for the
+    /// `explain` command.
     pub(super) fn record_not_stored(
         &mut self,
         response: &OriginResponse,
@@ -62,8 +63,9 @@ impl OriginFetch {
         reason
     }
 
-    /// Returns why the previous response for this key was not stored, if the reason is that it was never fresh. A range response cannot
-    /// reveal that reason itself, because the caching rules reject ranges before they check the lifetime.
+    /// Returns the recorded reason if the previous response for this key went uncached because it was never fresh. Used to explain an
+    /// uncached range response. The caching rules reject a range before they check its freshness, so they never report this reason for the
+    /// range itself.
     fn never_fresh_reason(&self) -> Option<Reason> {
         let last =
             self.cache.bodies.refusals.last(&self.request).filter(|last| !last.is_outdated)?;

@@ -17,7 +17,8 @@ use crate::request::{FOR_ANY_HOST, ProxyRequest, WARMING};
 use crate::route::LocatedResource;
 
 impl MirrorVisit<'_> {
-    /// Whether this is a `warm` request to store the document without rewriting its links.
+    /// Whether the `warm` command is asking to cache the document with its original links, so that it can later be served under any host
+    /// name.
     pub(super) fn warms_for_any_host(&self) -> bool {
         matches!(self.mirrored.form(), Form::Document(Some(_)))
             && self.client.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
@@ -73,8 +74,9 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// Builds the cache request for a document without link rewriting, in the abbreviated format that suffices for installs. Returns `None` if
-/// the document has no such format or no absolute links to the node.
+/// Builds the cache request for a document with its original links, which can be rewritten later for any host name. It asks for the
+/// abbreviated format, which is enough to install packages. Returns `None` if the document has no such format, or if rewriting would add no
+/// absolute links to this node.
 pub(super) fn unrewritten_request(
     request: &ProxyRequest,
     mirrored: &MirrorRequest,

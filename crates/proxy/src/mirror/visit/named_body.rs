@@ -16,7 +16,8 @@ use crate::request::mirrored::{BodyName, LENGTH_HEADER, MirrorStep};
 use crate::upstream::{OriginError, StatusClass};
 
 impl MirrorVisit<'_> {
-    /// Completes the response from `named`, a name entry (a bodiless response that points to a shared body), by fetching that body.
+    /// Fetches the body that `named` points to, and combines the two into the client's response. `named` is a name entry: a response that
+    /// has only headers, and refers to a shared body that is stored separately.
     pub(super) async fn fetch_named_body(&self, mut named: ProxyResponse) -> Answer {
         if named.result.reason == Some(Reason::OriginError) {
             Box::pin(self.use_complete_version(named.head.headers_mut())).await;
@@ -73,7 +74,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Requests the headers and the body as one cache entry. Used when the origin's headers do not identify a body that could be shared.
+    /// Fetches the file as an ordinary response, with headers and body in one cache entry. A mirror normally stores the body separately, so
+    /// that it can be shared. This is the fallback for when the origin's headers do not identify the body.
     async fn fetch_unshared(&self) -> Answer {
         let (_, mut whole) = self.get_or_stale(MirrorStep::Whole, None).await?;
         AnswerBasis::prevent_reuse(&mut whole);
@@ -91,7 +93,8 @@ impl MirrorVisit<'_> {
         self.request(MirrorStep::Body(name), None)
     }
 
-    /// Redirects the client to the version that its earlier `HEAD` request saw, if `named` now refers to a different version.
+    /// Handles a file that has changed since the client's `HEAD` request. If the response `named` refers to a different version than the
+    /// client saw, returns a redirect to the version that the client saw.
     fn redirect_to_seen_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
         let preset = self.client.preset()?;
         let client = as_client(self.client, "");

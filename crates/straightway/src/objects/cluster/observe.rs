@@ -92,8 +92,8 @@ impl ClusterObserver {
         }
     }
 
-    /// Waits until the whole cache is purged, or a Raft snapshot that may have skipped such a purge is installed. Returns at once if that
-    /// has happened since the last call.
+    /// Waits until the whole cache is purged. Installing a Raft snapshot also ends the wait, because the snapshot may include such a purge.
+    /// If either has happened since the last call, returns at once.
     pub(super) async fn wait_for_full_purge(&self) {
         self.emptied.notified().await;
     }

@@ -12,8 +12,9 @@ use super::store::CacheStore;
 use crate::objects::names::object_of_key;
 use crate::storage::Storage;
 
-/// The interval between scans for orphaned copies. A copy is removed if two consecutive scans miss it in the catalogue, and the member that
-/// started its PUT confirms that it gave up. The confirmation is needed because a slow PUT can store bytes long before it commits.
+/// The interval between scans for orphans: local copies that the cluster's catalogue does not list. A copy is removed only after two
+/// consecutive scans have found it orphaned. The member that started the PUT must also confirm that the PUT was abandoned, because a slow
+/// PUT can store bytes long before it commits.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
 /// The shorter interval between scans for orphaned copies after a full purge, when the user expects the cache to empty promptly.
 const POST_PURGE_INTERVAL: Duration = Duration::from_secs(2);

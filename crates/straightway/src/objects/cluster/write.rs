@@ -84,8 +84,8 @@ impl ClusterObjects {
         }
     }
 
-    /// Checks a request's condition against the current entry, and returns the condition that the cluster must check again when it commits
-    /// the change.
+    /// Checks the request's preconditions against the key's current catalogue entry. The entry could change before the write commits, so
+    /// this returns a condition for the cluster to check at commit time, such as "the key still has this version".
     async fn check_condition(
         &self,
         key: &str,
@@ -138,9 +138,9 @@ impl ClusterPut<'_> {
 /// Maximum number of milliseconds by which a modification time from [`next_modified_ms`] may lie in the future.
 const MAX_FUTURE_MS: u64 = 10_000;
 
-/// Returns a new version's modification time: one second after the previous version's `earlier_ms`, clamped to
-/// `now_ms..=now_ms + MAX_FUTURE_MS`. Date-based conditional requests can then tell the versions apart, even if they were stored in the
-/// same second or by members with skewed clocks.
+/// Returns the modification time for a new version of an object. This is `now_ms`, raised if necessary to one second after `earlier_ms`,
+/// the previous version's time. It never exceeds `now_ms + MAX_FUTURE_MS`. The gap lets date-based conditional requests tell the versions
+/// apart, even if they were stored in the same second or by members with skewed clocks.
 fn next_modified_ms(now_ms: u64, earlier_ms: Option<u64>) -> u64 {
     let next_ms = earlier_ms.map_or(0, |earlier| earlier.saturating_add(1000));
     next_ms.clamp(now_ms, now_ms.saturating_add(MAX_FUTURE_MS))
