@@ -63,7 +63,8 @@ pub(crate) fn to_buffer(
     })
 }
 
-/// Lets `write` fill a vector. `allocate` returns an empty vector with at least the given capacity.
+/// Calls `write` to serialise a message, and returns the bytes in a `Vec`. `allocate(n)` must return an empty vector with a capacity of at
+/// least `n`.
 #[inline]
 pub(crate) fn to_vec<E>(
     mut allocate: impl FnMut(usize) -> Vec<u8>,

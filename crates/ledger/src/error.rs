@@ -21,10 +21,12 @@ pub enum LedgerError {
         "nothing is pruned, because another command has used {0} meanwhile; repeat the command"
     )]
     Overtaken(Text),
-    /// A [`Precondition`](crate::Precondition) about the item with this name is not met.
+    /// The named version or path was removed or released while the command was running, so the command's
+    /// [`Precondition`](crate::Precondition) failed.
     #[error("nothing is added, because {0} was removed or released meanwhile; repeat the command")]
     Gone(Text),
-    /// The ledgers cannot be merged: one has a model of this name imported from a folder, and the other keeps upstream versions of it.
+    /// The ledgers cannot be merged, because they use this name for different models. In one ledger, the model was imported from a folder.
+    /// In the other, it has kept versions from the upstream service.
     #[error(
         "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"
     )]

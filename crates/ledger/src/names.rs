@@ -14,8 +14,8 @@ pub struct Text(Arc<str>);
 
 /// A randomly chosen ID for one linear sequence of ledger changes.
 ///
-/// If two copies share an ID, one copy must contain all of the other's changes. A copy therefore [branches](crate::Action::Branch) to a new
-/// ID before it diverges.
+/// If two copies of a ledger have the same ID, one must contain all of the other's changes. Before a copy makes independent changes, it
+/// must therefore [switch to a new ID](crate::Action::Branch).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LedgerId(pub u64);
 
@@ -51,19 +51,21 @@ pub enum ItemId {
     Paths(Text),
 }
 
-/// The owner of a hold, which protects an item from eviction. A command can shorten only holds that have the same owner.
+/// The party on whose behalf a version or path is protected from eviction, such as a tag or a lock file. Each owner has its own protection
+/// period, called a *hold*. A command for one owner cannot shorten another owner's hold.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Owner {
-    /// The operator named the exact version or path, rather than a tag. A hold with this owner replaces all existing holds on the item.
+    /// The operator named the exact version or path, rather than a tag. The new hold (eviction protection) replaces all existing holds on
+    /// that version or path.
     Exact,
-    /// The hold belongs to the name that the operator typed, such as a name with a tag.
+    /// The hold (eviction protection) was requested under this name, as the operator typed it. An example is an image name with a tag.
     Name(Text),
     /// The hold belongs to the lock file with this digest.
     Lock(Text),
-    /// The hold belongs to the imported bundle with this digest.
+    /// The hold (eviction protection) was set by importing the bundle with this digest.
     Bundle(Text),
-    /// The hold was set by an older release, which did not record owners.
+    /// The hold (eviction protection) was set by an older release, which did not record owners.
     Unknown,
 }
 

@@ -169,14 +169,14 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Returns other repositories that the upstream service might resolve an ambiguous request to. The request is rejected if an access
-    /// rule denies any of them.
+    /// Returns the other repositories that an ambiguous request could refer to. For example, a registry may resolve `alpine` to
+    /// `library/alpine`. If an access rule denies any of these repositories, the request is rejected.
     fn other_repositories(&self, _place: &Place) -> Vec<String> {
         Vec::new()
     }
 
-    /// Whether the path is a service-wide endpoint, such as login, search or an index, that serves no repository files. Applies to paths
-    /// for which [subject](Self::subject) finds no model, image or package.
+    /// Whether the path is a service-wide endpoint that serves no repository files, such as login, search or an index. Only meaningful if
+    /// [subject](Self::subject) finds no model, image or package in the path.
     fn is_of_service(&self, _path: &str) -> bool {
         false
     }
@@ -255,8 +255,8 @@ pub trait Preset: fmt::Debug + Sync {
         Place::from_path(path, query)
     }
 
-    /// Reinterprets a path as a location on the origin. This is the fallback when [`Self::locate`] finds a host that the mirror does not
-    /// serve.
+    /// Interprets the whole path as a location on the origin. This is the fallback when [`Self::locate`] finds a host that the mirror does
+    /// not serve. For example, the first segment of an image name may look like a host but be an owner name with a dot.
     fn locate_at_origin(
         &self,
         _path: &str,
@@ -294,14 +294,14 @@ pub trait Preset: fmt::Debug + Sync {
         format!("-/{host}/{path}")
     }
 
-    /// Returns the mirror-relative path and query that request `target` from the upstream `host`. Unlike with [`Self::path_on`], the host
-    /// can never be mistaken for part of a repository name.
+    /// Returns the mirror-relative path and query for fetching `target` from the upstream `host`. [`Self::path_on`] puts the host in the
+    /// path, where it may look like part of a repository name. This form is unambiguous: OCI registries, for example, use `?ns=HOST`.
     fn target_on(&self, host: &str, target: &str) -> String {
         self.path_on(host, target)
     }
 
-    /// Returns the index documents to search for a file, in order, until one provides the file's URL. `wanted` is the file's full path on
-    /// the node, as it appears in rewritten links.
+    /// Returns the index documents that may contain a file's URL. The caller searches them in order until it finds the URL. `wanted` is the
+    /// file's full path on the node, as it appears in rewritten links.
     fn lookups(&self, _path: &str, _wanted: &str) -> Vec<Lookup> {
         Vec::new()
     }
@@ -324,20 +324,21 @@ pub trait Preset: fmt::Debug + Sync {
         ArtifactShape::of(self) == Some(ArtifactShape::Package)
     }
 
-    /// Maps the path of a repository's metadata to the path of its files, so that the files' access rules also protect the metadata.
-    /// Returns `None` if no such mapping is needed.
+    /// Maps the path of a repository's metadata to the path of its files, such as `api/models/OWNER/NAME` to `OWNER/NAME/`. The access
+    /// rules for the files then also protect the metadata. Returns `None` if no mapping is needed.
     fn described_path(&self, _path: &str) -> Option<String> {
         None
     }
 
-    /// Returns how a path is related to index documents or to the files that they list.
+    /// Returns the file groups that the path lists (if it is an index) or belongs to. The node uses these groups to keep cached files
+    /// consistent with their index.
     fn ties(&self, _path: &str) -> Option<PathTies> {
         None
     }
 
-    /// Creates a search that looks up the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it
-    /// appears in rewritten links. Returns `None` if the index cannot be searched, in which case any index update may mean that the file
-    /// has changed.
+    /// Creates a search for the entry of the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it
+    /// appears in rewritten links. Returns `None` if the index cannot be searched. The caller must then assume that any index update may
+    /// have changed the file.
     fn search_in(&self, _index: &str, _path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
         None
     }
@@ -352,7 +353,8 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Rewrites a document to tell clients whether they must authenticate, for [`NodeDuty::StateLogin`](crate::NodeDuty::StateLogin).
+    /// Rewrites a document to tell clients whether they must authenticate, as with Cargo's `auth-required`. Called for paths marked with
+    /// [`NodeDuty::StateLogin`](crate::NodeDuty::StateLogin).
     fn with_login(&self, _document: &[u8], _is_required: bool) -> Option<String> {
         None
     }

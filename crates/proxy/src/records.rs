@@ -34,12 +34,12 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Option<Arc<RepositoryRecords>>>;
 
-    /// Returns the `(repository, version)` pairs that have `alias`, oldest record first, at the mirror with the key prefix `root`. Does not
-    /// wait.
+    /// Looks up a model by its alternative name `alias`, in the mirror whose cache key prefix is `root`. Returns the matching
+    /// `(repository, version)` pairs, oldest record first. Does not wait.
     fn versions_with_alias(&self, alias: &ArtifactName, root: &str) -> Vec<(String, String)>;
 
-    /// Maps each branch and tag of a repository to the newest completely stored version that it has pointed to. Falls back to the newest
-    /// version if none is complete.
+    /// Resolves each branch and tag of a repository to a version. Among the versions that a tag has pointed to, picks the newest that is
+    /// completely stored. If none is complete, picks the newest.
     ///
     /// `root` is the mirror's cache key prefix, and `prefixes` are the repository's key prefixes. Returns `None` if a cache is unreadable.
     fn tags(
@@ -52,8 +52,8 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Returns, for each URL, whether any member stores its complete body. An entry is also `true` if that cannot be determined.
     fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>>;
 
-    /// Records a revocation so that all other members and disks remove the responses, even if they are offline or restored later. Waits
-    /// only briefly. Returns `false` if the work is still continuing in the background.
+    /// Records that a user has lost access to some cached responses, so that all other members and disks remove them. This includes members
+    /// and disks that are offline or are restored later. Waits only briefly, and returns `false` if the work continues in the background.
     fn revoke(&self, revocation: &Revocation) -> BoxFuture<'_, bool>;
 }
 

@@ -191,8 +191,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Returns the repositories that match `name` and have at least one evictable URL-to-file mapping in the caches. For packages, any
-    /// evictable response counts. Reads only keys, not bodies.
+    /// Returns the repositories that match `name` and have evictable entries in the caches. For packages, every response counts as an
+    /// entry. For other artifacts, only URL-to-file mappings count. Reads only keys, not bodies.
     ///
     /// # Errors
     /// A cache cannot be read, or has too many keys below the name.

@@ -158,8 +158,9 @@ impl Keeps {
             .map(|items| summary(name, &items))
     }
 
-    /// Stops keeping `name`, which is an exact version, a name as originally typed, or a path. If `lock` is a lock file's digest, releases
-    /// only what was kept for that lock file. Returns summaries of the affected keeps from before the release.
+    /// Ends the eviction protection of `name`, which is an exact version, a path, or the name that the operator originally typed. If `lock`
+    /// is set, ends only the protection for the lock file with that digest. Returns summaries of the affected entries as they were before
+    /// this call.
     ///
     /// # Errors
     /// Fails if the change cannot be written to the cache or committed by the cluster.
@@ -241,8 +242,8 @@ impl Keeps {
         Ok(())
     }
 
-    /// Adds `files` to the running command's `lease`. In a cluster, if the lease protects its files from eviction, also waits until a
-    /// majority of each stored file's replicas exists. Returns the remaining replica shortages.
+    /// Adds `files` to the running command's `lease`. In a cluster, files that the lease protects from eviction are also replicated. The
+    /// call then waits until each stored file has a majority of its replicas, and returns the files that still lack some replicas.
     ///
     /// # Errors
     /// Fails if a file listed in `with_bodies` is no longer stored, or if too few members have confirmed a file.
@@ -276,8 +277,8 @@ impl Keeps {
         Ok(StemShortages::default())
     }
 
-    /// Computes which members should store the files of an import. Covers the kept and leased files, and additionally the `unkept` files.
-    /// Returns `None` on a standalone node.
+    /// Computes which members should store the files of an import. Files that are protected from eviction are included automatically, and
+    /// `unkept` lists the import's other files. Returns `None` on a standalone node.
     pub(crate) async fn import_placement(
         &self,
         unkept: Vec<File>,
@@ -394,7 +395,7 @@ impl Keeps {
         contents
     }
 
-    /// Filters `stems` to the files that cannot be assembled from the caches of the reachable members.
+    /// Returns the files in `stems` that are lost, meaning that the reachable members together do not have a complete copy.
     pub(super) async fn lost_everywhere<'a>(
         &self,
         mut stems: Vec<StoredStem<'a>>,

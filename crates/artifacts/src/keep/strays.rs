@@ -83,8 +83,8 @@ impl Keeps {
     }
 }
 
-/// Whether the response headers that belong to these body `slices` may still arrive, so that the slices must not be freed. True if any
-/// member has the headers, may be importing the file, or has not responded.
+/// Whether these body `slices` may still get their response headers, in which case they must not be freed. True if any member has the
+/// headers, may be importing the file, or has not responded.
 fn may_get_head(slices: &StraySlices, census: &StemCensus, members: &[u64]) -> bool {
     members.iter().any(|member| {
         census.0.get(member).is_none_or(|holding| {

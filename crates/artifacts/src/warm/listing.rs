@@ -24,8 +24,8 @@ pub struct WarmOptions {
     pub with_needed: bool,
     /// Overrides the Hugging Face mirror path that the node reports. Ends with a slash.
     pub huggingface_path: Option<String>,
-    /// Paths of Python indexes on the node, each with a trailing slash. They replace the default index, or supplement it for packages from
-    /// a lock file.
+    /// Paths of Python indexes on the node, each with a trailing slash. Packages from a lock file use them in addition to the default
+    /// index. Other packages use them instead of the default index.
     pub indexes: Vec<String>,
     /// The `Authorization` header for requests for models.
     pub hub_login: Option<HeaderValue>,
@@ -153,8 +153,8 @@ impl TargetLister<'_> {
         Ok((receipt, FetchedDocument { path, headers, bytes }))
     }
 
-    /// Fetches and parses an optional JSON document. Returns `None` if the document is unavailable or invalid. The document is added to the
-    /// wanted responses only if the node reports caching it.
+    /// Fetches and parses an optional JSON document. Returns `None` if the document is unavailable or invalid. If the node reports that it
+    /// has stored the document, also adds the document to the responses that `warm` must cache.
     pub(super) async fn fetch_optional<T: DeserializeOwned>(
         &mut self,
         request: ClientRequest,

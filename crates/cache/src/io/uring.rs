@@ -31,7 +31,7 @@ struct Request {
 }
 
 enum Finish {
-    /// A write, with the sender for its result and the guard that is kept until it is complete.
+    /// A write. Holds the sender for the result, and a guard that must stay alive until the write completes.
     Write(CompletionSender<()>, IoGuard),
     Read(CompletionSender<PooledBuffer>),
 }

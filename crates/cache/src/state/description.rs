@@ -43,13 +43,14 @@ pub(crate) struct Description {
     verified: Box<[AtomicU64]>,
     /// Number of windows (1 MiB body ranges) not verified yet. Makes checking the whole body a single load.
     unverified: AtomicU64,
-    /// The small-object [write counter](super::pack_tail::PackTail::mark) when the body was last verified, or zero if objects were not
-    /// being appended to the body's last block. An append evicts that block from the page cache, so the counter tells such evictions apart
-    /// from memory pressure.
+    /// Distinguishes the cache's own page evictions from memory pressure. Appending a small object to a disk block evicts that block from
+    /// the page cache. If the body ended in the block being appended to when it was last verified, this is the [write
+    /// counter](super::pack_tail::PackTail::mark) at that time. Otherwise it is zero.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the body's parts, if the body is stored in parts.
     pub(crate) places: Mutex<Option<Arc<PartLocations>>>,
-    /// How often the whole body was copied for encryption in the current timer tick. Used to detect hot objects.
+    /// The number of times that the whole body was copied for encryption in the current timer tick (1 to 10 ms). A high count marks the
+    /// object as hot, and its body is then cached on the heap.
     pub(crate) copied: TickCount,
 }
 

@@ -9,8 +9,8 @@ use crate::format::rule::RuleScope;
 
 /// Maximum number of failed prefix and tag purges that are remembered for a retry. Further failed purges are not retried.
 const MAX_SCOPES: usize = 1024;
-/// Once this many failed removals await a retry, further ones are remembered only if their key has an object or a running upload. Those
-/// need no limit, because the index size already bounds their number.
+/// The retry queue length at which failed removals of absent keys are no longer queued. A key is absent if it has neither an object nor a
+/// running upload. Removals of other keys are always queued, because the index size bounds their number.
 const MAX_ABSENT_KEYS: usize = 4096;
 /// Maximum number of failed single-key removals that are retried in one commit batch.
 const KEYS_PER_BATCH: usize = 512;
@@ -40,8 +40,8 @@ impl OverduePurges {
         self.keys.len() + self.scopes.len()
     }
 
-    /// Remembers a failed removal or purge for a retry, unless too many are pending. A key that has an object or a running upload
-    /// (`is_present`) is always remembered.
+    /// Queues a failed removal or purge for a retry, unless the queue is full. `is_present` says that the key has an object or a running
+    /// upload. The removal of such a key is queued even if the queue is full.
     pub(super) fn add(&mut self, target: PurgeTarget, is_present: bool) {
         match target {
             PurgeTarget::Key { hash, only_at }

@@ -42,7 +42,7 @@ pub(crate) struct BudgetShare {
 struct Body {
     /// The announced length of the body in bytes, or 0 if it is unknown.
     announced: u64,
-    /// The bytes that the body has written. Changed under the lock of the budget.
+    /// The number of body bytes written so far. Only modified while the budget's lock is held.
     written: AtomicU64,
     active_ms: AtomicU64,
 }
@@ -82,9 +82,9 @@ impl UploadBudget {
 
     /// Whether an upload of `body_len` bytes fits alongside uploads of the sizes `others`.
     ///
-    /// The usable capacity excludes the `kept` bytes reserved for eviction-exempt objects. All uploads together may use 3/4 of it (13/16 if
-    /// `with_slack`), which leaves room for small objects and unreclaimed space. The limit is never less than the largest upload plus 1/32
-    /// of the usable capacity.
+    /// The usable capacity is the capacity minus `kept`, the bytes reserved for eviction-exempt objects. All uploads together may use 3/4
+    /// of the usable capacity, or 13/16 if `with_slack` is set. The rest is left for small objects and unreclaimed space. A very large
+    /// upload raises the limit to its own size plus 1/32 of the usable capacity.
     fn fits(
         &self,
         body_len: u64,

@@ -23,7 +23,7 @@ use crate::error::{ClusterError, advice_for};
 pub const FILE: &str = "catalogue.redb";
 /// The name of the file that holds a snapshot while it is being received.
 const STAGING_FILE: &str = "catalogue.redb.new";
-/// Bytes of redb's page cache. Only writing needs it, because reads are answered from the index in memory.
+/// The size of redb's page cache, in bytes. Only writes need this cache, because reads are answered from the catalogue's in-memory index.
 const PAGE_CACHE_BYTES: usize = 8 << 20;
 
 /// The location of the database.
@@ -365,7 +365,7 @@ pub(super) fn catch_redb_panic<T>(work: impl FnOnce() -> T) -> Result<T, &'stati
     catch_unwind(AssertUnwindSafe(work)).map_err(|_| CORRUPT_PAGES_MESSAGE)
 }
 
-/// Reads the state. Returns `None` if nothing was ever written.
+/// Loads the catalogue's state from the database. Returns `None` if nothing was ever written.
 pub(super) fn load(
     db: &GuardedDatabase,
     place: &DatabaseLocation,

@@ -18,11 +18,11 @@ pub struct Plan {
 
 /// Buffer pooling is enabled for a type once more than this many messages have been encoded.
 const POOL_AFTER_MESSAGES: u64 = 100;
-/// Smallest payload that is compressed, in bytes, for types whose average message is larger than
-/// this.
+/// Minimum payload size for compression, in bytes. Message types whose average size is at most this value use `MIN_SHORT_COMPRESS_BYTES`
+/// instead.
 const MIN_COMPRESS_BYTES: u16 = 1024;
-/// Smallest payload that is compressed, in bytes, for types whose average message is at most `MIN_COMPRESS_BYTES`. It can be this low
-/// because the zstd dictionary shrinks even short payloads.
+/// Minimum payload size for compression, in bytes, for types with short messages (on average at most `MIN_COMPRESS_BYTES`). The zstd
+/// dictionary makes even such small payloads shrink.
 const MIN_SHORT_COMPRESS_BYTES: u16 = 64;
 /// Compression stays on while the ratio of compressed to plain size is below this.
 const STOP_COMPRESSION_RATIO: f64 = 0.8;

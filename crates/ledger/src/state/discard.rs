@@ -13,10 +13,10 @@ const SIGNED_LINK_MARKER: &str = "#link-";
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Discard {
-    /// The response with exactly this key. It is not deleted while an item or lease uses its file.
+    /// The response with exactly this key. It is not deleted while a ledger entry or a running command uses its file.
     Key(Text),
-    /// All responses whose key is this string, optionally followed by `#` and a suffix. They are not deleted while an item or lease uses
-    /// the key.
+    /// The response with this key, and all responses with keys of the form `KEY#SUFFIX`. They are not deleted while a ledger entry or a
+    /// running command uses the key.
     Stem(Text),
     /// All responses whose keys start with this prefix, except those that the ledger still [uses](crate::Ledger::uses).
     Folder(Text),
@@ -24,7 +24,7 @@ pub enum Discard {
     Purge(Purge),
     /// The responses cached for credentials that have lost access.
     Login(Revocation),
-    /// The responses of artifacts selected by name, except those that a ledger item or lease still uses.
+    /// The responses of artifacts selected by name. Responses that a ledger entry or a running command still uses are not deleted.
     Named(Box<NamedDiscard>),
 }
 

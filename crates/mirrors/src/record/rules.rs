@@ -26,9 +26,8 @@ pub trait KindRules: Sync {
     /// Returns the mirror-relative path at which an import stores `file`.
     fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
 
-    /// Returns the response headers to store in a file's *name*: the cache entry that maps the file's URL to content stored by digest.
-    /// Returns `None` if this artifact kind stores files directly under their URLs, where all clients can fetch them as soon as they are
-    /// stored.
+    /// Returns the response headers for the cache entry that maps the file's URL to its content-addressed body. Returns `None` if this
+    /// artifact kind stores files directly under their URLs. Such files are visible to all clients as soon as they are stored.
     fn name_fields(
         &self,
         record: &ArtifactRecord,
@@ -41,9 +40,9 @@ pub trait KindRules: Sync {
     /// Returns the API paths that clients request to resolve the branch or tag `tag` to a version.
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
-    /// Completes `record` with a cached version's `files` and the metadata in its cached index `pages`. Each file and page is paired with
-    /// its path. `earlier` records of the version supply details that the pages no longer contain. A package gets one record per package
-    /// index that lists any of the files.
+    /// Builds the records of a cached version by filling in `record`. `files` are the version's files and `pages` are its cached index
+    /// pages, each paired with its path. Details that the pages no longer contain are taken from the version's `earlier` records. For a
+    /// package, returns one record for each index that lists any of the files.
     fn describe(
         &self,
         record: ArtifactRecord,

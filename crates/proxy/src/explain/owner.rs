@@ -14,8 +14,8 @@ use crate::upstream::{OriginError, no_body};
 
 /// The header name and value with which a member requests a [`RequestFinding`](super::RequestFinding) from another member.
 ///
-/// The request uses `OPTIONS`, which a member that does not know the command answers with 204. Such a member would forward a `GET` to the
-/// origin.
+/// The request uses `OPTIONS` rather than `GET`, in case the other member does not know the command. Such a member answers `OPTIONS` with
+/// 204, but would forward a `GET` to the origin.
 pub const QUESTION: (&str, &str) = ("straightway-command", "explain");
 pub(super) const EXPLAIN: (&str, Duration) = (QUESTION.1, Duration::from_secs(3));
 const MAX_ANSWER_BYTES: usize = 256 * 1024;

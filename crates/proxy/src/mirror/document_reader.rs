@@ -37,8 +37,8 @@ pub enum DocumentError {
 #[derive(Debug)]
 pub(super) struct DocumentReader {
     from_hub: Semaphore,
-    /// Permits for long documents from the cache. They are separate, so that a hub that stalls does not hold up stored
-    /// lists.
+    /// Limits concurrent reads of long documents from the cache. Separate from `from_hub`, so that a stalled hub cannot block reads of
+    /// cached documents.
     from_cache: Semaphore,
 }
 

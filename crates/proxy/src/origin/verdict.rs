@@ -81,8 +81,8 @@ pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool 
     }
 }
 
-/// Whether `status` may be a rejection of a URL signature that `unkeyed_query` excludes from the cache key. Such a response says nothing
-/// about other clients.
+/// Whether `status` may mean that the origin rejected the signature in this client's URL. A route's `unkeyed_query` can exclude the
+/// signature from the cache key, so other clients with the same key may still have valid signatures.
 pub(crate) fn may_be_about_signature(request: &ProxyRequest, status: StatusCode) -> bool {
     !request.route.settings.unkeyed_query.is_empty()
         && !status.is_success()

@@ -36,8 +36,8 @@ impl Route {
         names.iter().map(|name| format!("{route_path}{name}")).collect()
     }
 
-    /// Returns all paths on this node that are equivalent to the path of `uri`, for a request that is forwarded unchanged, such as an
-    /// upload. The path always refers to the origin, never to another host. Empty unless the route is a mirror.
+    /// Returns all paths on this node that are equivalent to the path of `uri`. Use this for requests that are forwarded unchanged, such as
+    /// uploads. Those always go to the origin, so the path cannot select another host. Empty unless the route is a mirror.
     pub fn aliases_as_forwarded(&self, uri: &Uri) -> Vec<String> {
         let route_path = &self.settings.path;
         let names = self.aliases_at_origin(uri.path().strip_prefix(route_path).unwrap_or_default());

@@ -18,8 +18,8 @@ impl Routes {
         mirrors.filter_map(|route| Some((route.settings.path.clone(), route.root()?))).collect()
     }
 
-    /// Returns non-overlapping key prefixes that cover all responses of the mirrors of `kind`. Except for model hubs, these are just
-    /// `http://` and `https://`, because files may come from any server.
+    /// Returns non-overlapping key prefixes that cover all responses of the mirrors of `kind`. For a model hub, these are the mirrors' own
+    /// prefixes. For other kinds, they are `http://` and `https://`, because files may come from any server.
     pub(crate) fn key_prefixes_of(&self, kind: &'static dyn Preset) -> Vec<String> {
         // Image layers and packages may come from any server, so match every URL.
         if !kind.is_hub() {

@@ -91,8 +91,8 @@ impl ResponseStore {
         Ok(confirmable)
     }
 
-    /// Finds an S3 object that an older release cached as one variant per `Accept-Encoding` value. Returns the variant that the `warm`
-    /// command fetched without that header. The bucket would send the same bytes for this request, so that variant can answer it.
+    /// Finds the variant of an S3 object that the `warm` command fetched without `Accept-Encoding`. A cache written by an older release has
+    /// one variant per value of that header. The bucket would send the same bytes for `request`, so the warmed variant can answer it.
     async fn find_warmed_variant(
         &self,
         request: &ProxyRequest,
@@ -137,7 +137,8 @@ impl ResponseStore {
     }
 }
 
-/// Returns the request headers to try in a variant lookup: one copy per accepted content coding, then the original headers.
+/// Returns the sets of request headers with which to look up a `Vary` variant, in order. If responses vary by `Accept-Encoding`, there is
+/// one set per accepted coding, which names only that coding. The original headers come last.
 fn headers_per_coding<'a>(fields: &'a HeaderMap, vary: &HeaderMap) -> Vec<Cow<'a, HeaderMap>> {
     let name = ACCEPT_ENCODING.as_str().as_bytes();
     let mut names =

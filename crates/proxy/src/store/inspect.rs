@@ -60,8 +60,8 @@ impl ResponseStore {
         self.cache.untimed().each().any(|disk| disk.was_evicted(key))
     }
 
-    /// Whether the cache may ever have evicted objects. The eviction counter resets at a restart, so a cache that is more than half full
-    /// counts too.
+    /// Whether the cache may ever have evicted objects. True if the eviction counter is non-zero. That counter resets on restart, so this
+    /// is also true if the cache is more than half full.
     pub(crate) fn has_been_full(&self) -> bool {
         let stats = self.cache.untimed().stats();
         stats.evictions > 0 || stats.bytes > self.capacity() / 2

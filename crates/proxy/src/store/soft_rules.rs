@@ -54,7 +54,8 @@ impl SoftRules {
         self.merge_oldest();
     }
 
-    /// Folds the oldest rules into the catch-all rule, which applies to every response, until the rest fit `MAX_RULES` and `MAX_BYTES`.
+    /// Removes the oldest soft purge rules until the rest fit `MAX_RULES` and `MAX_BYTES`. No purge is lost, because a broader catch-all
+    /// rule takes over each removed rule's timestamp.
     fn merge_oldest(&mut self) {
         loop {
             let all = self.all;
@@ -95,7 +96,7 @@ impl SoftRules {
         self.all_rules().map(|(_, time)| *time).fold(self.all, u64::max)
     }
 
-    /// The time of the newest rule that covers a response with this key and these tags.
+    /// Returns the time of the latest soft purge that applies to a response with this key and these tags, or 0 if there is none.
     pub(super) fn newest_for<'a, T: Iterator<Item = &'a str>>(
         &self,
         key: &str,

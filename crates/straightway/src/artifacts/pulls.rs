@@ -26,8 +26,8 @@ pub(crate) struct SavedTables {
 }
 
 impl SavedTables {
-    /// Loads the pull counts and the proxy's journals from `data_dir`, and starts the task that saves the pull counts. If there are no
-    /// saved counts and `is_cache_empty` is true, this is recorded as the node's first run.
+    /// Loads the pull counts and the journals of S3 downloads from `data_dir`, and starts the task that saves the pull counts. If there are
+    /// no saved counts and `is_cache_empty` is true, records that the node is new, so no earlier pulls can be missing from the counts.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
         let reader = proxy.clone();
         let path = data_dir.join(FILE_NAME);

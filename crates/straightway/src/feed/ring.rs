@@ -61,8 +61,8 @@ pub(super) struct FinishedRequest {
     pub(super) event: RequestEvent,
 }
 
-/// Accounts for the memory of the encodings, such as JSON, that are built on demand for one event. `of_slot` counts this event's bytes, and
-/// is subtracted from the feed-wide total `all` on drop.
+/// Tracks the memory used by one event's lazily built encodings, such as JSON. `of_slot` is this event's byte count, and `all` is the total
+/// for the feed. Dropping this value subtracts `of_slot` from `all`.
 #[derive(Debug)]
 struct Weight {
     all: Arc<AtomicUsize>,

@@ -156,9 +156,9 @@ impl Warming<'_> {
     }
 }
 
-/// Returns the owner label under which a model's dependencies are kept: `needed by MODEL@REVISION`. Each owner has its own expiry time, so
-/// keeping an adapter briefly does not shorten the time for which its base model is already kept. The format is persisted, so it must not
-/// change.
+/// Returns the label under which a model's dependencies are protected from eviction: `needed by MODEL@REVISION`. Each label has its own
+/// expiry time, so protecting an adapter for a short time cannot shorten the existing protection of its base model. The format is
+/// persisted, so it must not change.
 pub(super) fn dependency_owner(target: &WarmTarget) -> Option<String> {
     let WarmTarget::Model(model) = target else { return None };
     Some(format!("needed by {}@{}", model.repository.to_ascii_lowercase(), revision(model)))

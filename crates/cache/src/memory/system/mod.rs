@@ -29,7 +29,8 @@ pub(super) struct MemoryReading {
     pub(super) rooms: Vec<MemoryRoom>,
     /// Whether the process's cgroup or an ancestor is not visible in the file system, so that an unknown memory limit may apply.
     pub(super) is_hidden: bool,
-    /// Whether a visible cgroup's usage, page cache included, has reached its limit. If so, no unreadable cgroup can have a tighter limit.
+    /// Whether a visible cgroup has reached its memory limit, counting the page cache. That limit is then the effective one, so there is no
+    /// need to probe for a tighter limit in a hidden cgroup.
     pub(super) is_at_limit: bool,
 }
 

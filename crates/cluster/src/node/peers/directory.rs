@@ -23,7 +23,8 @@ pub(crate) struct Peers {
     pub(crate) catalogue: Catalogue,
     pub(crate) network: Network,
     pub(crate) mesh: MemberMesh,
-    /// The host name that discovery wants to register for this member. `None` keeps the name that is already in the catalogue.
+    /// This member's host name according to peer discovery, to be registered in the cluster's catalogue. `None` leaves the registered name
+    /// unchanged.
     pub(crate) own_name: Mutex<Option<String>>,
     /// The log index of the last member list that was fetched from a peer. Until this node has applied that index, its own member list is
     /// older and must not replace the fetched list.

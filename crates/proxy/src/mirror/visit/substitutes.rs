@@ -49,16 +49,18 @@ enum Substitute {
     Record,
     /// The same file from another revision, or a response generated from the commit's file list.
     OtherRevision,
-    /// The requested document in another `Accept` format, or the host-independent copy that the `warm` command stored.
+    /// The requested document in another `Accept` format. Failing that, the copy that the `warm` command stored, whose links are not
+    /// rewritten for a particular host name.
     OtherForm,
-    /// The response that an anonymous client would get. Needed because some clients, such as dockerd, send their Docker Hub credentials to
-    /// every mirror.
+    /// The response that an anonymous client would get. Some clients, such as dockerd, send their Docker Hub credentials to every mirror,
+    /// so the service may refuse them even for public content.
     Public,
-    /// A 404 that makes the client try another path, where the index is cached in a different format.
+    /// A 404 that makes the client request its fallback path, such as the same index in another format. Sent only if that path is cached.
     Alternative,
     /// A redirect from a recorded model's alias to its real name.
     Alias,
-    /// A 404 for a path such as `gpt2/config.json`, which the client has mistaken for an `OWNER/NAME` repository.
+    /// A 404 for an `OWNER/NAME` repository that is really a path inside a model. For example, `HfFileSystem` first requests
+    /// `gpt2/config.json` as a repository, and tries the model `gpt2` only after a 404.
     NoRepository,
     /// A 404 instead of a 504, because clients continue after a 404 but give up after a 504. An offline node sends it for an uncached
     /// package page or image signature. A cluster also sends it for a missing signature during an outage.
@@ -71,7 +73,8 @@ enum Shortfall {
     Outage,
     /// The service is failing or the node is offline, but a cached response exists. Holds its status and headers.
     Stale(StatusCode, HeaderMap),
-    /// The service has removed or restricted the content, of which the node may keep a copy. Holds the service's status.
+    /// The service has removed or restricted the content, and responded with this status. The node may still have an eviction-protected
+    /// copy.
     Withdrawn(StatusCode),
     /// The service does not offer the format in the client's `Accept` header (406).
     NotAcceptable,
@@ -98,8 +101,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Whether even a fresh response may need adjusting. True for a mutable resource if the node is offline, or if kept versions may have
-    /// to be added to an index page.
+    /// Whether the node may have to alter even a fresh cached response. This applies only to mutable resources, in two cases: the node is
+    /// offline, or an index page may omit versions that the node protects from eviction.
     fn may_differ_from_service(&self) -> bool {
         let has_records =
             || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
@@ -253,8 +256,8 @@ impl MirrorVisit<'_> {
         })
     }
 
-    /// Answers the request from the artifact records. `last` holds the headers of the service's last non-error response. Returns `None` if
-    /// the records give no response, or the same response.
+    /// Builds a response from the artifact records. `last` holds the headers of the service's last non-error response. Returns `None` if
+    /// the records cannot answer the request, or would only repeat that last response.
     async fn answer_from_records(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
         let records = RecordReader::load(self.reader(), &located.place).await?;
@@ -288,8 +291,8 @@ impl MirrorVisit<'_> {
         everybody.answer().await.ok().filter(is_valid_for_all_clients)
     }
 
-    /// Returns a 404 for a package page or image signature that is certainly not cached. Use it for package pages only with `--offline`,
-    /// because a 404 makes the client try its next index.
+    /// Returns a 404 for a package page or image signature that is known not to be cached. A 404 for a package page makes the client try
+    /// its next package index, so use this for package pages only with `--offline`.
     async fn not_found_if_absent(&self, why: &str) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
         let preset = self.client.preset()?;
@@ -315,8 +318,8 @@ impl MirrorVisit<'_> {
             .then(|| local_response(self.client, preset, answer, Reason::OwnAnswer))
     }
 
-    /// Returns a 404 for a signature tag that the image's record does not list. Only used in a cluster, where a kept image's record is
-    /// replicated but the registry's cached 404 is not.
+    /// Returns a 404 for an image signature, if the image's record does not list the signature's tag. Only a cluster needs this fallback.
+    /// It replicates the records of kept images but not the registry's cached 404s, so the original 404 may be unavailable.
     async fn not_found_if_unsigned(&self) -> Option<ProxyResponse> {
         self.mirrors.origins.members.as_ref()?;
         let records = RecordReader::load(self.reader(), &self.mirrored.located.place).await?;
@@ -357,8 +360,8 @@ impl MirrorVisit<'_> {
         is_open
     }
 
-    /// Removes the public cache entry that points to a file's shared body, after the service has refused the file. Otherwise the file would
-    /// be served again during the next outage.
+    /// Removes the cache entry that maps the file's URL to its stored body for anonymous clients. Called after the service has refused the
+    /// file, so that the node does not serve the file during the next outage.
     async fn forget_name(&self) {
         let is_beside = self.mirrored.form() == Form::File && self.mirrored.credentials.is_none();
         if is_beside && !matches!(self.source, StepSource::DryRun(_)) {

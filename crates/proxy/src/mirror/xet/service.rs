@@ -65,7 +65,8 @@ type Answer = Result<ProxyResponse, XetRefusal>;
 #[derive(Debug)]
 pub(crate) struct XetService {
     mirrors: Arc<MirrorService>,
-    /// The verifier of each file, keyed by route, `ETag` and length. The lock ensures that concurrent first requests share one verifier.
+    /// The checksum verification state of each file, keyed by route, `ETag` and length. The lock ensures that concurrent requests for a new
+    /// file create only one entry.
     checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
     seen: Mutex<SeenFiles>,
 }
@@ -85,8 +86,8 @@ impl XetService {
         Self { mirrors, checks: Mutex::default(), seen: Mutex::new(SeenFiles::new(now_ms())) }
     }
 
-    /// Decrypts the Xet token in `request`, and returns the URI and `Authorization` header to use for the node's access check. Expiry is
-    /// checked later, when the request is answered.
+    /// Decrypts the Xet token in `request`, and returns the URI and `Authorization` header stored in the token. The node uses them for its
+    /// access check. The token's expiry is checked later, when the request is answered.
     pub(crate) fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
         let asked = xet_request(route, &request.method, &request.uri)?;
         let XetTicket { target, login, .. } =
@@ -150,8 +151,8 @@ impl XetService {
         self.issue_token(request, &XetTicket::new(file.target, TicketScope::File, holder.login))
     }
 
-    /// Issues a Xet token for a revision, unless the hub refuses the client's credentials. Access is checked again for each file, but
-    /// clients show a useful error only if the token request fails.
+    /// Issues a Xet token for a revision, unless the hub refuses the client's credentials. Each file download has its own access check.
+    /// This earlier check exists because clients show a useful error only when the token request fails.
     async fn revision_token(&self, request: &ProxyRequest, revision: &XetRevision) -> Answer {
         let holder = self.holder(request, login_of(request));
         // Check access with an actual file, because a gated repository shows its file list to all clients.

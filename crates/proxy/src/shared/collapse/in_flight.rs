@@ -103,8 +103,8 @@ impl InFlightTable {
         self.purges.load(Ordering::Acquire)
     }
 
-    /// Joins an in-flight fetch of `key` that `fits` accepts, or registers a new fetch. `purges` is the purge count from before the cache
-    /// lookup. Returns [`CollapseRole::Outdated`] if the count has changed.
+    /// Joins an in-flight fetch of `key` for which `fits` returns `true`, or else registers a new fetch. `purges` is the purge count that
+    /// the caller read before its cache lookup. If a purge has happened since, returns [`CollapseRole::Outdated`].
     pub(crate) fn join_or_lead(
         self: &Arc<Self>,
         key: &str,
@@ -184,8 +184,8 @@ pub(crate) struct LeaderGuard {
 }
 
 impl LeaderGuard {
-    /// Publishes `state` to the waiting clients. If the response has been purged, publishes [`FetchState::Retry`] instead. A client may
-    /// have joined after a purge by tag, and must not receive the purged response.
+    /// Publishes `state` to the waiting clients. If the response has been purged, publishes [`FetchState::Retry`] instead, so that a client
+    /// that started waiting after a tag purge cannot receive the purged response.
     pub(crate) fn publish(&self, state: FetchState) {
         let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
         let state = if is_response && self.is_outdated() { FetchState::Retry } else { state };

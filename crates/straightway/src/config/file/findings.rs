@@ -66,7 +66,8 @@ impl<'a> ConfigFindings<'a> {
         self.add_finding(at, message.into(), true, None);
     }
 
-    /// Attributes the errors and warnings at `at` to the setting `name`, so that they are dropped if that setting is overridden.
+    /// Records that the setting `name` caused the errors and warnings at the byte range `at`. They are discarded if a flag or environment
+    /// variable overrides that setting.
     pub(super) fn attribute_to_setting(&mut self, at: &Range<usize>, name: &str) {
         let place = self.line_and_column(at.start);
         let here = |finding: &&mut ConfigFinding| (finding.line, finding.column) == place;

@@ -18,7 +18,8 @@ use super::{Exchange, Phase};
 const UNPIN_AFTER_STALL_MS: u64 = 10_000;
 
 impl Exchange {
-    /// Sets the object that is being sent, so that the periodic timeout check notices when the cache wants its space back.
+    /// Records which cached object is being sent. The periodic timeout check uses this to notice when the cache needs to reclaim the
+    /// object's disk space.
     pub(crate) fn set_object(&self, object: Option<Object>) {
         if let Some(former) = std::mem::replace(&mut *self.sending.lock(), object) {
             // Memory-mapped bytes of the previous object may still be queued for sending. Register the object, so that the cache can still
@@ -49,7 +50,7 @@ impl Exchange {
         Ok(sending)
     }
 
-    /// Copies the start of a memory-mapped `slice` out of the cache file and verifies its checksum.
+    /// Copies a memory-mapped `slice` out of the cache file and verifies its checksum. May return only a prefix of the slice.
     pub(crate) fn copy_mapped(
         &self,
         slice: &[u8],
