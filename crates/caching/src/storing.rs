@@ -126,8 +126,9 @@ fn answers_get(request: &RequestHead<'_>, response: &ResponseHead<'_>) -> bool {
         && location.is_some_and(|location| location == *request.target())
 }
 
-/// Whether the body is a live stream, judging by its media type. A body with `Content-Length` never counts. The streaming JSON types are
-/// also used for static files, so they count only if the response has no explicit lifetime (`has_lifetime`).
+/// Whether the media type marks the body as a live stream, such as `text/event-stream`. Always false if the response has a
+/// `Content-Length`. Streaming JSON types such as `application/x-ndjson` are also used for static files. With these types, an explicit
+/// freshness lifetime (`has_lifetime`) indicates a static file.
 fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
     let Some(value) = headers.get(CONTENT_TYPE) else { return false };
     let name = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
@@ -140,7 +141,7 @@ fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
 }
 
 /// Rewrites a 206's headers to describe the whole representation, and returns the 206's range (RFC 9111 §3.3). Returns `None` if
-/// `Content-Range` is invalid or the request was sent with `If-Range`.
+/// `Content-Range` is invalid. Also returns `None` if the request had `If-Range`, because the origin may then omit headers.
 fn rewrite_partial_headers(
     request: &RequestHead<'_>,
     headers: &mut HeaderMap,

@@ -20,9 +20,9 @@ use crate::ledger::{Requester, run_detached};
 use crate::service::Artifacts;
 
 impl Artifacts {
-    /// Atomically creates all keeps in `request`, which protect files from eviction, and records the file lists of the stored versions. On
-    /// return, the keeps survive a crash, and a majority of each stored file's replicas exists. `token` is the operator's token, which
-    /// other members require for private paths.
+    /// Atomically creates all keeps (protections from eviction) in `request`, and records the file lists of the stored versions. On
+    /// success, the keeps are durable, and each stored file has a majority of its replicas. `token` is the operator's token, which other
+    /// members require for private paths.
     ///
     /// # Errors
     /// [`KeepError::Invalid`], [`KeepError::NoRoom`], or a failure after which the request may still take effect, as a whole.
@@ -232,8 +232,8 @@ fn hold_of(keep: &WantedKeep) -> NewHold {
     }
 }
 
-/// Returns the ledger ID of the version `name` at the mirror that serves `paths`, and records that mirror's address in `additions`. Returns
-/// `None` if `name` is not an artifact version at such a mirror.
+/// Returns the ledger ID of the artifact version `name`. The ID depends on the mirror, so this finds the mirror from `paths`, and records
+/// its address in `additions`. Returns `None` if `name` is not an artifact version, or if no path belongs to its repository.
 fn version_of(
     additions: &mut LedgerAdditions,
     name: &str,

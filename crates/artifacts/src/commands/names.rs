@@ -115,8 +115,8 @@ impl Artifacts {
 
     /// Finds the artifacts that match the user's input `typed`. Also returns the members that did not respond.
     ///
-    /// The input is treated as a prefix only if no repository has exactly that name. If it names a repository without a version, and some
-    /// versions satisfy `is_preferred`, only those versions are returned.
+    /// If no repository has exactly the typed name, the input is treated as a prefix. If the input names a repository but no version, the
+    /// versions that satisfy `is_preferred` are returned, or all versions if none does.
     pub(super) async fn select(
         &self,
         typed: &str,

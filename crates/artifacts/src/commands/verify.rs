@@ -198,8 +198,8 @@ impl Verification {
         }
     }
 
-    /// Downloads the artifact's damaged files again. Skips kept files, which are repaired separately, and missing files, which clients may
-    /// never have requested.
+    /// Downloads the artifact's damaged files again. Files that are protected from eviction are skipped, because they are repaired
+    /// separately. Missing files are skipped too, because clients may never have requested them.
     async fn refetch_unkept(&self, artifact: &Artifact) {
         let Some(proxy) = self.artifacts.keeps.proxy() else { return };
         let files = artifact.files.iter().filter_map(|file| Some((file.stem()?, &file.path)));
@@ -222,8 +222,9 @@ impl Verification {
         self.histories.get(file.stem()?)
     }
 
-    /// Whether `verify` treats missing files of this version as a failure. This is so if the version is complete, kept or recorded in the
-    /// ledger, or if the user gave its full repository name. Other versions are exempt, because clients often pull only some files.
+    /// Whether `verify` must report a failure if files of this version are missing after the checks. True if the version was complete
+    /// before, is protected from eviction, or is recorded in the ledger. Also true if the user gave its full repository name. Other
+    /// versions may lack files, because clients often pull only some.
     fn must_be_complete(&self, artifact: &Artifact) -> bool {
         let mut whole_names =
             self.names.iter().filter_map(|typed| typed.parse::<ArtifactName>().ok());
@@ -324,8 +325,8 @@ impl Verification {
     }
 }
 
-/// Adds `found` to `versions`. `found` has one entry per tag of an image, but only one entry per version is added. An incomplete entry wins
-/// over a complete one.
+/// Adds `found` to `versions`, with one entry per version. An image version appears in `found` once for each of its tags. Among such
+/// duplicates, an incomplete entry replaces a complete one.
 fn add_versions(versions: &mut Versions, found: Vec<Artifact>) {
     for artifact in found {
         let id = (artifact.versioned_name().to_string(), artifact.route.name().clone());

@@ -19,8 +19,9 @@ pub(super) enum HistoryFilter {
 }
 
 impl HistoryFilter {
-    /// Parses the argument of `history`. A name is treated as a prefix only if no entry has exactly that repository, so `org/model` does
-    /// not match `org/model-large`. With `is_exact`, a complete name is never treated as a prefix.
+    /// Parses the argument of the `history` command. If `entries` mention a repository with exactly the typed name, the filter matches only
+    /// that repository. Otherwise the name is a prefix, so `org/model` also matches `org/model-large`. `is_exact` turns off this fallback
+    /// for complete names.
     pub(super) fn parse(
         typed: &str,
         is_exact: bool,
@@ -43,8 +44,8 @@ impl HistoryFilter {
         Ok(Self::Name(whole.filter(|name| is_exact || is_known(name)).unwrap_or(beginning)))
     }
 
-    /// Removes the items that do not match the filter from `entry`. Returns `true` if an item remains, or if the filter matches the name or
-    /// key that the entry removed or purged.
+    /// Drops from `entry` the items that do not match the filter, and returns whether the entry should be shown. It is shown if an item
+    /// remains. An entry for a removal or purge is also shown if the filter matches the removed name or key.
     pub(super) fn narrow(&self, entry: &mut HistoryEntry, routes: &Routes) -> bool {
         let has_all_items = !entry.items.is_empty() && entry.omitted_items == 0;
         entry.items.retain(|item| match self {
@@ -121,8 +122,8 @@ fn purged_text(entry: &HistoryEntry) -> Option<&str> {
     }
 }
 
-/// Whether the key or prefix `purged` belongs to the artifact `name`. This is decided from the key text, because the ledger does not list
-/// artifacts that clients have only pulled.
+/// Whether the key or prefix `purged` belongs to the artifact `name`. This examines the key itself instead of consulting the ledger,
+/// because the ledger lists only kept and imported artifacts, not those that clients have merely pulled.
 fn is_within(purged: &str, name: &ArtifactName, routes: &Routes) -> bool {
     let path = format!("{purged}/").to_lowercase();
     is_key_of(purged, name, routes)

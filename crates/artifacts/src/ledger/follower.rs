@@ -45,7 +45,8 @@ pub(super) struct LogFollower {
     is_at_stake: AtomicBool,
     /// The follower's mutable state. Lock order: acquire this mutex before the ledger's write lock ([`WriteTurn`]).
     pub(super) state: tokio::sync::Mutex<FollowerState>,
-    /// The keep records that an earlier release wrote to the Raft log. This lock also serializes attempts to catch up.
+    /// The eviction protection records that an older release wrote to the Raft log, in the format that predates the ledger. The mutex also
+    /// ensures that only one attempt to catch up runs at a time.
     pub(super) legacy: tokio::sync::Mutex<LegacyRecords>,
     /// The last logged error from catching up, so that the same error is not logged repeatedly.
     pub(super) last_failure: Mutex<Option<String>>,
@@ -60,7 +61,8 @@ pub(super) struct FollowerState {
     /// missed.
     pub(super) age: CopyAge,
     entries: EntryReader,
-    /// The minimum log index that a fetched ledger copy must include. Later changes can be replayed from `skipped`.
+    /// The log index that a ledger downloaded from a peer must have reached for this member to catch up. The changes after this index are
+    /// buffered in `skipped`, and can be replayed.
     pub(super) gap: u64,
     /// The buffered changes after the index `gap`, as `(log index, change ID, change)`.
     skipped: Vec<(u64, u64, Box<Change>)>,
@@ -75,7 +77,8 @@ pub(super) struct FollowerState {
 #[derive(Debug)]
 pub(super) struct FoundingAttempt {
     pub(super) number: u64,
-    /// The legacy keep records from which the ledger copy was built. The attempt is void if a purge has changed them since.
+    /// The eviction protection records, in an older release's format, from which the proposed ledger was built. If a purge changes these
+    /// records in the meantime, the attempt is void.
     pub(super) records: Vec<RecordEntry>,
 }
 
@@ -154,8 +157,8 @@ impl LogFollower {
         self.is_behind.load(Ordering::Acquire)
     }
 
-    /// Whether this member used to keep files, but its cache now has no ledger. The disk may just be unmounted, so this empty ledger must
-    /// not become the cluster's.
+    /// Whether the ledger is missing from the cache, although this member used to protect files from eviction. The disk with the ledger may
+    /// just be unmounted, so the cluster must not adopt this member's empty ledger.
     pub(super) fn is_ledger_missing(&self) -> bool {
         self.is_at_stake.load(Ordering::Acquire)
     }
@@ -166,8 +169,8 @@ impl LogFollower {
         AwaitedChange { follower: self, number, outcome }
     }
 
-    /// Applies a Raft log entry to the ledger copy. Returns `true` if the entry could not be applied and may remove responses, so that the
-    /// caller must treat it as a missed purge.
+    /// Applies a Raft log entry to this member's copy of the ledger. Returns `true` if the caller must handle a missed purge: the entry
+    /// could not be applied, and it might have removed cached responses.
     pub(super) async fn apply(
         &self,
         copy: &LedgerCopy,
@@ -320,8 +323,8 @@ impl LogFollower {
 }
 
 impl FollowerState {
-    /// Returns the local ledger content to merge into the cluster's ledger. If the current ledger is only a temporary substitute
-    /// (provisional), returns the content of the node's original ledger, if there was one.
+    /// Returns the content that this node contributes to the cluster's ledger in a merge. This is normally its current ledger. If the
+    /// current ledger is only a temporary substitute, returns the ledger that the node had before it joined, or `None` if it had none.
     pub(super) fn content_to_merge(
         &self,
         turn: &WriteTurn<'_>,

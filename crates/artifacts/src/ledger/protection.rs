@@ -17,8 +17,8 @@ use crate::storage::KeepStorage;
 /// The name prefix of the durable cache entries that list the keys protected from eviction. Each entry holds one segment of the list.
 const PREFIX: &str = "\u{1}protected/";
 const STEMS_PER_SEGMENT: usize = 512;
-/// The disk-set identifier (`Disks::arrangement`) of a cache that has only ever had one disk. Any other value makes startup recompute the
-/// space reserved on each disk.
+/// The value of `Disks::arrangement`, the bitmask of the disks in use, for a cache that has only ever had one disk. If the cache reports
+/// another value at startup, the space reserved on each disk is recomputed.
 const ONE_DISK: u64 = 1;
 
 #[derive(Debug)]
@@ -28,9 +28,11 @@ pub(super) struct EvictionProtection {
     /// The stems (key prefixes) that are protected from eviction. Uses a fast hasher, because startup hashes each stem twice.
     stems: HashMap<Text, ProtectedStem, RandomState>,
     with_room: BTreeSet<u32>,
-    /// The numbers of the segments that have changed since they were last written to the cache.
+    /// The list of protected keys is stored in numbered segments. These are the segments that have changed since they were last written to
+    /// the cache.
     unwritten: BTreeSet<u32>,
-    /// Identifies the set of disks at the last write. When the set changes, all segments are rewritten to redistribute the reserved space.
+    /// The bitmask of the disks that were in use at the last write. If a disk joins or leaves, the whole list of protected keys is
+    /// rewritten, so that the cache redistributes the space reserved for them.
     arrangement: u64,
 }
 
@@ -53,13 +55,15 @@ impl Default for EvictionProtection {
 }
 
 impl EvictionProtection {
-    /// Preallocates the hash table for the segments listed in `names`, to avoid rehashing while they are loaded.
+    /// Preallocates the hash table of protected keys, to avoid rehashing while they are loaded. Estimates the size from `names`, the names
+    /// of the durable cache entries to load.
     pub(super) fn reserve_for(&mut self, names: &[String]) {
         let segments = names.iter().filter(|name| name.starts_with(PREFIX)).count();
         self.stems.reserve(segments * STEMS_PER_SEGMENT);
     }
 
-    /// Consumes the durable cache entry `keep` if it holds part of the list of protected keys. Otherwise returns `keep` to the caller.
+    /// Loads the protected keys from `keep`, a durable cache entry, and returns `None`. If the entry is not part of the list of protected
+    /// keys, returns it unchanged.
     pub(super) fn try_consume(&mut self, keep: Keep) -> Option<Keep> {
         let Some(number) = keep.name.strip_prefix(PREFIX).and_then(|number| number.parse().ok())
         else {
@@ -143,8 +147,8 @@ impl EvictionProtection {
         }
     }
 
-    /// Schedules the protection of the key prefix `stem` to be rewritten. The rewrite makes the cache redistribute the reserved space
-    /// according to what each disk now stores.
+    /// Marks the entry for the protected key prefix `stem` as dirty, so that it is written to the cache again. That write makes the cache
+    /// redistribute the reserved space according to what each disk now stores.
     pub(super) fn mark_for_rewrite(&mut self, stem: &Text) {
         self.unwritten.extend(self.stems.get(stem).map(|protected| protected.segment));
     }

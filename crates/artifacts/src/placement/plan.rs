@@ -67,8 +67,8 @@ pub(crate) struct PlacedStem {
     is_indivisible: bool,
     /// For each extent (byte range) of the file, a bitmask of the assigned voters. Bit `i` stands for `Placement::voters[i]`.
     extents: Vec<u64>,
-    /// A bitmask of the voters that may fetch the response from the origin. The fetching voter stores the whole body if it cannot be split
-    /// across members.
+    /// A bitmask of the voters that may fetch the response from the origin. If the body cannot be split across members, the voter that
+    /// fetches it has to store all of it.
     owners: u64,
 }
 
@@ -222,8 +222,8 @@ impl Placement {
             .then(|| placed.bytes_where(|holders| holders & bit != 0))
     }
 
-    /// Whether a member can free space by handing the file with the key prefix `stem` over to its assigned voters. False for small
-    /// responses and metadata documents, whose copies every member protects from eviction anyway.
+    /// Whether a member would free space by moving a file to the voters that are assigned to store it. `stem` is the file's key prefix.
+    /// False for small responses and metadata documents, because every member protects its copies of those from eviction anyway.
     pub(crate) fn is_worth_moving(&self, stem: &str) -> bool {
         self.stems
             .get(stem)
@@ -276,9 +276,9 @@ struct VoterLoad<'a> {
 }
 
 impl VoterLoad<'_> {
-    /// Returns a bitmask of the voters that may fetch a body from the origin. For an unsplit body, these are its assigned voters. For a
-    /// split body, they are the voters with room for all of it. If there are none, every voter with at least half as much room as the
-    /// emptiest voter qualifies.
+    /// Returns a bitmask of the voters that may fetch a body from the origin. If the body is assigned as a whole, its assigned voters
+    /// qualify. If it is split into byte ranges, the voters with room for the whole body qualify. If no voter has that much room, a voter
+    /// needs only half as much room as the emptiest voter.
     fn owner_mask(&self, placed: &PlacedStem) -> u64 {
         if let [holders] = placed.extents[..] {
             return holders;

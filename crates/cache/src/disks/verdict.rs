@@ -23,8 +23,9 @@ impl RosterEvidence<'_> {
         self.known.departed.contains(&disk.slot.id)
     }
 
-    /// Whether the disks in `found` continue the previous run's cache. True if one of them was a member in that run, or is up to date and
-    /// lists such a member. The second case covers a disk that got a new ID while the node used another data directory.
+    /// Whether the disks in `found` belong to the same cache as the previous run's disks. True if a found disk was used in that run. Also
+    /// true if a found disk is up to date and its membership list names a disk of that run. The second case covers a disk that got a new ID
+    /// while the node used another data directory.
     pub(super) fn has_successor(&self, found: &[FoundDisk]) -> bool {
         let continues = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.has_in_roster(id)
@@ -61,8 +62,9 @@ impl RosterEvidence<'_> {
         found.iter().enumerate().map(judge).collect()
     }
 
-    /// Determines the valid [`Keep`] records from the disks in `found`. Fails if the disks were used separately and their records differ,
-    /// or if a returning disk's records cannot be checked because the previous run's disks are missing.
+    /// Reads the valid [`Keep`] records (protections from eviction) from the disks in `found`. Fails if the disks were used separately and
+    /// their records differ. Also fails if a disk has returned after an absence, and the previous run's disks, which are needed to check
+    /// its records, are missing.
     pub(super) async fn resolve_keeps(&self, found: &[FoundDisk]) -> Result<Vec<Keep>, CacheError> {
         let anchor = self.choose_anchor(found);
         let (mut returned, mut current): (Vec<_>, Vec<_>) =
@@ -99,8 +101,9 @@ impl RosterEvidence<'_> {
     }
 }
 
-/// Whether `disk` has every change that the former member disk `left` has. Returns `false` if `disk` has no record of `left`. Also returns
-/// `false` if `left` lists one of `disk`'s current members as departed, because the two were then used separately.
+/// Whether `disk` has every change that is on `left`, a disk that has left the cache. This requires that `disk` lists `left` as a current
+/// or former member. If `left` records the departure of another disk that `disk` still lists as a member, then `left` and `disk` were used
+/// separately, and the result is `false`.
 fn has_all_changes_of(disk: &FoundDisk, left: &FoundDisk) -> bool {
     let mut missed = left.roster.iter().flat_map(|roster| &roster.departed);
     disk.roster.as_ref().is_some_and(|roster| {

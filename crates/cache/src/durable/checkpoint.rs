@@ -18,8 +18,8 @@ use crate::format::location::Location;
 use crate::format::units::BLOCK_BYTES;
 use crate::segment::reserve::SegmentAllocator;
 
-/// Throttles checkpoints that would only save access counts. Such a checkpoint is delayed by one [`CHECK_INTERVAL`] for every this many
-/// index entries, so a large index is written less often.
+/// Throttles checkpoints that would only save access counts, so that a large index is written less often. Such a checkpoint is delayed by
+/// `index entries / ENTRIES_PER_ROUND` times [`CHECK_INTERVAL`].
 const ENTRIES_PER_ROUND: u64 = 1 << 20;
 
 /// How often the checkpoint thread checks whether a checkpoint is needed, unless it is woken earlier.

@@ -173,7 +173,8 @@ impl Object {
         }
     }
 
-    /// Returns a handle that also pins the body's parts, so that they can be read. Returns `self` if there are no parts or pinning fails.
+    /// A large body is stored in separate parts, which must be pinned before they are read. Returns a handle that also pins these parts.
+    /// Returns `self` if there are no parts or pinning fails.
     pub(crate) fn with_pinned_parts(self) -> Self {
         let reads = self.reads();
         let description = self.description().clone();

@@ -7,16 +7,18 @@ use parking_lot::Mutex;
 use crate::format::location::Location;
 use crate::sys::joined::JoinedMapping;
 
-/// The locations of a body's parts. Kept with the object's description for the next reader.
+/// The disk locations of the separately stored parts of a large body. They are cached with the object's metadata, so that the next reader
+/// can reuse them.
 #[derive(Debug)]
 pub(crate) struct PartLocations {
-    /// The first region and the sequence number of each segment that holds parts of the body.
+    /// The segments that hold the body's parts, as `(first region, sequence number)`. A segment is a run of regions, the units into which
+    /// the cache file is divided.
     pub(crate) segments: Box<[(u32, u64)]>,
     /// The location of each part, and the sequence number of its segment.
     pub(crate) parts: Box<[(Location, u64)]>,
     /// Whether each part was verified since the cache was opened. The part's cached header records this too, but may be evicted sooner.
     pub(crate) verified: Box<[AtomicBool]>,
-    /// The mapping that shows all parts as one contiguous slice, if one exists.
+    /// The memory mapping, if any, that presents all parts of the body as one contiguous slice.
     pub(crate) joined: Mutex<Weak<JoinedMapping>>,
 }
 

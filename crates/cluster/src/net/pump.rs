@@ -248,8 +248,8 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Sends `batch`, normally in one write. A large message takes one write per chunk, and queued messages that may overtake it are sent
-    /// between its chunks. `passing` is a scratch buffer for those messages.
+    /// Sends `batch`, normally in one write. A large message takes one write per chunk. Between its chunks, this also sends the queued
+    /// messages that need not wait for it, such as Raft's append responses. `passing` is a scratch buffer for those messages.
     async fn send(
         &mut self,
         shared: &NetworkState,

@@ -79,8 +79,8 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
     catalog.effects.discards.extend(unspared.chain(removal.discards));
 }
 
-/// Whether removing the version `id` also removes the tags that point to it. False for packages, whose tags follow the highest version.
-/// Also false for a version that was only partially fetched and is not kept.
+/// Whether removing the version `id` also removes the tags that point to it. False for packages, because their tags move to the highest
+/// version instead. Also false for a partially fetched version that has no protection from eviction.
 fn should_remove_tags(catalog: &Catalog, id: &ItemId) -> bool {
     id.repository().and_then(|repository| repository.mirror.preset()).is_some_and(Preset::has_blobs)
         && !catalog.item(id).is_some_and(Item::is_partial_and_unheld)
@@ -95,8 +95,8 @@ pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) 
     }
 }
 
-/// Whether the version `id` is a local import that must stay in the ledger. It must stay if it is tagged, or the tag would revert to an
-/// older version. It must also stay if it is the model's only import, or the model would be requested upstream again.
+/// Whether the version `id` is a locally imported model that must stay in the ledger. A tagged version must stay, because removing it would
+/// revert the tag to an older version. A model's only import must stay too, because without it the model would be requested upstream again.
 fn is_required_own_version(catalog: &Catalog, id: &ItemId) -> bool {
     let Some(repository) = id.repository() else { return false };
     let is_only_one = catalog.indexes().own_versions.get(repository).all(|other| other == id);

@@ -39,8 +39,8 @@ pub struct History {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEntry {
     pub(crate) change: ChangeId,
-    /// The sort key: the maximum `time_ms` of this entry and all earlier entries. It interleaves merged ledgers by time while preserving
-    /// each ledger's order.
+    /// The sort key: the maximum `time_ms` of this entry and all earlier entries. Unlike `time_ms`, it never decreases. So when two ledgers
+    /// are merged, sorting by it interleaves their entries by time and preserves each ledger's order.
     pub(crate) order_ms: u64,
     /// The time of the change, in milliseconds since the Unix epoch.
     pub time_ms: u64,
@@ -193,7 +193,8 @@ impl History {
 }
 
 impl HistoryEntry {
-    /// The number of the change that produced this entry. After a merge, different changes may share a number.
+    /// The sequence number of the ledger change that produced this entry. After two ledgers have been merged, different changes may have
+    /// the same number.
     pub fn number(&self) -> u64 {
         self.change.number
     }

@@ -14,7 +14,7 @@ const MAX_PURGED_TAGS: usize = 1024;
 /// The files in use by a running command. `rm` does not delete them while the lease lasts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The number of the change that has last renewed the lease.
+    /// The sequence number of the ledger change that last renewed the lease.
     pub(crate) renewal: u64,
     pub(crate) phase: LeasePhase,
     pub(crate) member: Option<u64>,
@@ -48,7 +48,7 @@ impl Lease {
         self.phase
     }
 
-    /// The number of the change that has last renewed the lease.
+    /// The sequence number of the ledger change that last renewed the lease.
     pub fn renewal(&self) -> u64 {
         self.renewal
     }

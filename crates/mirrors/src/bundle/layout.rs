@@ -36,9 +36,11 @@ pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
 /// The annotation on an image's index entry that lists the digests of blobs missing from the bundle, separated by commas.
 pub(super) const ABSENT_ANNOTATION: &str = "vnd.straightway.absent";
-/// The annotation that lists which [`ABSENT_ANNOTATION`] blobs were left out because they belong to unselected platforms.
+/// The annotation that lists the blobs that were left out of the bundle because their platform was not selected. They are a subset of the
+/// blobs in [`ABSENT_ANNOTATION`].
 pub(super) const OMITTED_ANNOTATION: &str = "vnd.straightway.omitted";
-/// The annotation that holds the digest of a signed manifest. `docker save` and containerd put it on signatures in place of a name.
+/// The annotation on a signature that holds the digest of the manifest that it signs. `docker save` and containerd give signatures this
+/// annotation instead of an image name.
 const SUBJECT_ANNOTATION: &str = "io.containerd.manifest.subject";
 
 /// What an import stores.
@@ -46,7 +48,7 @@ const SUBJECT_ANNOTATION: &str = "io.containerd.manifest.subject";
 pub enum ImportMode {
     /// Store file contents and their paths, so that all clients can download them.
     Artifacts,
-    /// Store file contents only, by digest. Images need no names in this mode.
+    /// Store only the file contents, under their digests. This mode also accepts images that have no name in the bundle.
     Blobs,
 }
 
@@ -353,9 +355,9 @@ impl LayoutReader {
         })
     }
 
-    /// Appends a record to `artifacts` for each signature that has no image name, using the repository of each image that it signs.
-    /// `by_subject` groups these signatures by the digest of the signed manifest. Signatures of platforms missing from the bundle are
-    /// skipped.
+    /// Appends records for the bundle's unnamed signatures to `artifacts`. A signature gets a record in the repository of each image that
+    /// it signs. `by_subject` maps a manifest's digest to its unnamed signatures. If the signed platform is not in the bundle, the
+    /// signature is skipped.
     fn add_unnamed_signatures(
         &self,
         artifacts: &mut Vec<ArtifactRecord>,

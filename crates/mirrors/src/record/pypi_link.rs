@@ -49,7 +49,8 @@ impl PageLink {
         (!link.filename.is_empty()).then_some(link)
     }
 
-    /// Creates the link to a recorded `file`. The record's validated fields override the saved upstream metadata.
+    /// Creates the link for `file` from an artifact record. Starts with the link metadata that was saved from upstream, and overwrites it
+    /// with the record's validated fields, such as the SHA-256.
     pub(super) fn for_file(file: &RecordedFile, url: String) -> Self {
         let mut json = match &file.entry {
             Some(entry) => entry.fields(),
@@ -97,8 +98,8 @@ impl PageLink {
         }
     }
 
-    /// Merges in `later`, a link to the same file from another page. Only a JSON link replaces the URL, because JSON is more detailed than
-    /// HTML.
+    /// Merges in `later`, a link to the same file from another page. If `later` comes from a JSON page, its URL replaces this link's URL,
+    /// because JSON pages are more detailed than HTML pages.
     pub(super) fn merge(&mut self, later: Self) {
         if later.json.is_some() {
             self.json = later.json;

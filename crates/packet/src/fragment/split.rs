@@ -170,7 +170,7 @@ pub fn fragment_v6(
 /// The part of a packet that every fragment repeats.
 struct Repeated<'a> {
     len: usize,
-    /// Offset of the "next header" field in the last repeated header.
+    /// Offset of the "next header" field in the last of the IPv6 headers that are copied into every fragment.
     last: usize,
     /// The headers that follow the repeated part.
     behind: ExtensionHeaders<'a>,

@@ -46,8 +46,8 @@ impl FetchPlan {
     pub(crate) const AS_SENT: Self =
         Self { range: RangePlan::AsSent, conditions: Conditions::AsSent, is_shareable: false };
 
-    /// Plans how to modify a request for the origin. If `for_others` is true, the client's conditional headers are removed even without a
-    /// stored response, so that the body can be shared.
+    /// Plans how to modify a request for the origin. Set `for_others` to fetch a body that other clients can share. Even with no stored
+    /// response to revalidate, the client's conditional headers are then removed, so that the origin sends the body instead of a 304.
     pub(crate) fn new(
         cache: &HttpCache,
         request: &ProxyRequest,
@@ -104,7 +104,7 @@ impl FetchPlan {
         Self { range: RangePlan::Slice(range_field(&(0..1))), ..self.clone() }
     }
 
-    /// Returns a plan that requests only the first slice, if the origin rejected a request for a whole large body with 400 or 413.
+    /// If the origin answered a request for a whole large body with 400 or 413, returns a retry plan that requests only the first slice.
     pub(crate) fn for_sliced_retry(
         &self,
         request: &ProxyRequest,
@@ -161,7 +161,8 @@ impl FetchPlan {
         }
     }
 
-    /// Whether a 200 response might contain only the requested range instead of the whole file.
+    /// Whether the origin may have sent only the requested range, but with status 200 instead of 206. This is suspected if the body's
+    /// length fits that range.
     pub(crate) fn may_be_range(&self, request: &ProxyRequest, head: &response::Parts) -> bool {
         let sent = match &self.range {
             RangePlan::AsSent => request.range(),
@@ -171,7 +172,8 @@ impl FetchPlan {
         sent.is_some_and(|sent| may_be_range(sent, head.status, &head.headers))
     }
 
-    /// Finds the request modification that may have caused the error `status`, and returns the hint that disables that modification.
+    /// Checks whether the origin's error `status` may be due to this plan's changes to the `Range` or conditional headers. If so, returns a
+    /// hint that turns off the suspected change for this URL.
     pub(crate) fn hint_for_error(
         &self,
         request: &ProxyRequest,
@@ -198,8 +200,8 @@ impl FetchPlan {
     }
 }
 
-/// Whether a file from a local folder origin was stored with `no-cache`, before its route had a `ttl`. Such a file must be refetched,
-/// because a 304 would preserve the `no-cache`.
+/// Whether a response was cached before its route was given a `ttl`, and so still has `no-cache`. Applies only to routes whose origin is a
+/// local folder. Such a response must be refetched instead of revalidated, because a 304 would preserve the `no-cache`.
 fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
     let settings = &request.route.settings;
     matches!(settings.origins[..], [OriginAddress::Folder(_)])
@@ -208,9 +210,9 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
         && head.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-cache")
 }
 
-/// Returns the `Range` to send to the origin for the client's `Range` header `field`. This is normally the whole slice (of `len` bytes) in
-/// which the client's first range starts. Suffix ranges, `bytes=0-` and short ranges far into a slice are not widened. Returns `None` if
-/// the header cannot be parsed.
+/// Widens the client's `Range` header `field` to the whole slice in which its first range starts. Slices are `len` bytes long. Suffix
+/// ranges and `bytes=0-` are not widened. Neither is a short range far into a slice, because the client would have to wait for the bytes
+/// before it. Returns `None` if the header cannot be parsed.
 fn first_slice_range(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
     let ranges = field.to_str().ok()?.strip_prefix("bytes=")?;
     let first = ranges.split(',').next()?.trim();

@@ -21,7 +21,7 @@ use crate::bounded_table::BoundedTable;
 const SLOW_COMPUTE_TIME: Duration = Duration::from_millis(50);
 /// After the cache changes, a slow result may still be reused up to the age `min(compute time * LAG_FACTOR, MAX_LAG)`.
 const LAG_FACTOR: u32 = 10;
-/// Maximum age up to which a result that was slow to compute may be reused after the cache's contents change.
+/// A result that was slow to compute may be reused even after the cache's contents change, but never beyond this age.
 const MAX_LAG: Duration = Duration::from_secs(10);
 /// Maximum time for which a computed result is reused. Results must expire, because the stored responses behind them may become too stale
 /// to serve.
@@ -39,11 +39,12 @@ const RESULT_OVERHEAD_BYTES: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct RecentAnswers {
     pub(super) tags: RecentResults<Arc<BTreeMap<String, String>>>,
-    /// Package index pages generated from artifact records. A `None` value means that the service's last page is sufficient, or that the
-    /// package is unknown.
+    /// Package index pages generated from artifact records. `None` records that no page was generated, either because the last page
+    /// received from upstream is sufficient or because the package is unknown.
     pub(super) pages: RecentResults<Option<Response<Bytes>>>,
-    /// The package index page versions that were served without adding any kept (eviction-protected) file. They are remembered to avoid
-    /// parsing them again. The value is `false` if a page lacks a kept file that is not cached for the client.
+    /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
+    /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
+    /// a file that could not be added, because the file is not cached for the client.
     pub(super) whole_pages: BoundedTable<bool, 8192>,
 }
 

@@ -113,8 +113,8 @@ impl<'a> RecordReader<'a> {
         self.reader.locate_anywhere(&spelling::path(path))
     }
 
-    /// Whether the cache shows that this client may read the file at `path`: the file or its headers are stored publicly or for the
-    /// client's credentials.
+    /// Whether this client may read the file at `path`, judging only by the cache. True if the file or its headers are cached, either as
+    /// public or under this client's credentials.
     pub(super) async fn may_read(&self, path: &str) -> bool {
         let Some(path) = self.locate(path) else { return false };
         path.located.resource.form == Form::File
@@ -122,8 +122,8 @@ impl<'a> RecordReader<'a> {
             || self.reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
     }
 
-    /// Serves an imported file that is requested by the path that it had on the exporting site. Lock files created there still contain such
-    /// paths. `selection` holds the client's range and conditional headers.
+    /// Serves an imported file under its old path, the one that it had on the site that exported it. Lock files created on that site still
+    /// use the old path. `selection` holds the client's range and conditional headers.
     pub(super) async fn serve_moved_file(
         &self,
         place: &Place,

@@ -39,7 +39,7 @@ const MAX_TARGET_BYTES: usize = 256;
 const INDEX_IN_USE_PERIOD: Duration = Duration::from_mins(1);
 /// Minimum interval between notifications to other members that an unchanged index was served.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum time for which an index response is delayed while the other members are notified of its version.
+/// Before a package index is sent to a client, the other members are notified of its version. This is the timeout for that notification.
 const NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Tracks which versions of package indexes clients have recently received. Versions are tracked per set of credentials, because the
@@ -52,7 +52,8 @@ pub(crate) struct VersionTables {
     pub(super) links: BoundedTable<(), MAX_FAMILIES>,
     /// The files with signed links that a recheck has found to be still listed in the origin's index.
     pub(super) confirmed: BoundedTable<(), MAX_FAMILIES>,
-    /// For each package index, the files that its latest version lists and that change together with it. These are not cluster members.
+    /// For each package index, the listed files whose content changes together with the index. Taken from the index's latest version. The
+    /// field's name means members of an index, not of the cluster.
     pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
     /// The indexes in each family (a group of indexes that may list the same files), most recently served first.
     families: BoundedTable<Vec<Arc<ServedIndex>>, MAX_FAMILIES>,
@@ -200,16 +201,16 @@ impl VersionTables {
         Some(noted)
     }
 
-    /// Records that `index` was served again. Does not reorder the indexes, so the caller must ensure that no other index for the same
-    /// files has been served in between.
+    /// Records that `index` was served again, without moving it to the front of the most-recently-served list. The caller must therefore
+    /// ensure that `index` is still the last index served for its files.
     pub(super) fn record_served_again(&self, index: &ServedIndex) {
         index.note_served();
         self.tags.touch(index.tag_entry);
         index.family_entries.iter().for_each(|entry| self.families.touch(*entry));
     }
 
-    /// Returns a watch that detects when a different index or index version is served in the index group `family`. `reader` is the route
-    /// name and the client's credentials.
+    /// Watches `family`, a group of package indexes that may list the same files. The watch fires when a different index or index version
+    /// from that group is served to `reader`, which is `(route name, client credentials)`.
     pub(super) fn watch(&self, reader: (&str, Option<&HeaderValue>), family: &str) -> ChangeWatch {
         self.changes_of(reader, family).watch()
     }

@@ -125,8 +125,8 @@ impl OriginService {
         Ok(response)
     }
 
-    /// Sends a copy of `outgoing` to the member that owns the cache key. Returns `None` if this node must ask the origin itself. With
-    /// `takes_head`, a body split across members is left for the caller to fetch.
+    /// Sends a copy of `outgoing` to the member that owns the cache key. Returns `None` if this node must ask the origin itself. If
+    /// `takes_head` is set and the body is split across members, only the headers are returned, and the caller fetches the body.
     pub(crate) fn send_to_owner<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -150,8 +150,8 @@ impl OriginService {
         }
     }
 
-    /// Asks the other members for a cached response to a request with the headers `fields`. An `only-if-cached` request keeps its own age
-    /// limit. For any other request, a response of any age is accepted.
+    /// Asks the other members for a cached response, using the request headers `fields`. Normally a response of any age is accepted. If the
+    /// client sent `only-if-cached`, its `Cache-Control` is forwarded instead, so that its age limit applies.
     pub(crate) async fn ask_holders(
         &self,
         request: &ProxyRequest,
@@ -169,8 +169,9 @@ impl OriginService {
         self.find_stored_on_members(request, asked, directive.unwrap_or(ONLY_CACHED_ANY_AGE)).await
     }
 
-    /// Asks the key's previous owners, from before this member joined or returned, for a fresh cached response. `outgoing` builds the
-    /// request as it would be sent to the origin. With `takes_head`, only the headers are returned if the body is split across members.
+    /// Requests a fresh cached response from the members that owned the cache key before this member joined or returned. `outgoing` builds
+    /// the request as it would be sent to the origin. If `takes_head` is set and the body is split across members, only the headers are
+    /// returned.
     pub(crate) fn ask_former_owners<'a, F: Fn() -> Request<RequestBody>>(
         &'a self,
         request: &'a ProxyRequest,

@@ -48,8 +48,8 @@ type RefusalTimes = BoundedTable<[Option<Instant>; 3], 1024>;
 #[derive(Debug, Clone)]
 pub struct ResponseStore {
     pub(super) cache: TimedCache,
-    /// The file that records that some purges are not yet durable. If this is `None`, a restart may undo a purge that the cache failed to
-    /// write.
+    /// A marker file that signals purges that are not yet durable. Without the file (`None`), a restart may undo a purge that the cache
+    /// failed to write.
     pub(super) marker: Option<Arc<PurgeMarker>>,
     pub(super) doubt: Arc<PurgeDoubt>,
     pub(crate) soft_purges: Arc<SoftPurges>,
@@ -398,8 +398,8 @@ impl ResponseStore {
         matches!(self.head_of(body).await, Ok(Some(_)))
     }
 
-    /// Whether the response that `body` belongs to was replaced or is missing, leaving the slices unreachable. A missing response that
-    /// is kept (protected from eviction) does not count, because it may be on an offline disk.
+    /// Whether the slices of `body` are unreachable, because their response was replaced or is missing. If the response is missing but
+    /// protected from eviction, returns `false`, because it may be on an offline disk.
     pub(crate) async fn is_orphan(&self, body: &SlicedBody) -> bool {
         match self.reopen(&body.head_key).await {
             Ok(Some(entry)) => !entry.is_head_of(body),

@@ -15,8 +15,8 @@ pub struct StraySlices {
 }
 
 impl StraySlices {
-    /// Whether these slices are part of the body of `replica`. If so, copying the replica's response headers to this node makes them
-    /// reachable.
+    /// Whether these orphaned slices are part of the body of `replica`. Slices are found through their response's headers, so copying that
+    /// replica's headers to this node would make them usable.
     pub fn belong_to(&self, replica: &Replica) -> bool {
         replica.slices.as_ref().is_some_and(|slices| slices.number == self.number)
     }
@@ -61,8 +61,8 @@ impl ResponseStore {
 
     /// Removes the slices that replaced responses have left behind under the key prefix `stem`.
     ///
-    /// The slices are removed only if the new response has a complete body. If the new body is spread over the cluster, it is enough that
-    /// `is_settled` returns true, meaning that no more slices are arriving.
+    /// The old slices are removed only once the new response's body is complete. If that body is spread over the cluster, this node may
+    /// have only some of it. The old slices are then removed once `is_settled` reports that no more slices are arriving.
     pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
         let store = self.uncounted();
         for slices in self.stray_slices(stem).await {

@@ -46,8 +46,9 @@ pub(super) struct ServerAddress {
 }
 
 impl ServerAddress {
-    /// Builds a server's address with the route's proxy and TLS settings. `reach` says why the route may contact the server, and only an
-    /// origin gets the client certificate. `tls` is the default for routes without TLS settings.
+    /// Builds a server's address with the route's proxy and TLS settings. `reach` says whether the server is the route's origin, a host in
+    /// `allow_hosts` or another public host. The client certificate is sent only to an origin. `tls` is the default for routes without TLS
+    /// settings.
     pub(super) fn new(
         scheme: &Scheme,
         authority: &Authority,

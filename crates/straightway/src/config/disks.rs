@@ -23,7 +23,8 @@ pub(super) fn parse_disks(text: &str) -> Result<Vec<DiskSettings>, String> {
     Ok(all)
 }
 
-/// Parses `FILE` or `FILE=SIZE`. The whole line is the path if the size has no unit, or if a file of that name exists.
+/// Parses `FILE` or `FILE=SIZE`. A path may itself contain `=`. So if `SIZE` has no unit, or if the whole line names an existing file, the
+/// whole line is taken as the path.
 fn parse_disk(line: &str) -> DiskSettings {
     let whole = parse_path(line);
     let sized = line.rsplit_once('=').filter(|(file, bytes)| {

@@ -153,8 +153,8 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// Returns the keeps to create, given one entry per target in `keeps`. Each target that the user named is followed by its dependencies,
-    /// which are marked as kept on that target's behalf.
+    /// Lists the keeps (protections from eviction) to create. `keeps` must have one entry per target. In the result, each target that the
+    /// user named is followed by its dependencies, with that target recorded as their owner.
     fn with_owners(&self, keeps: &[WantedKeep]) -> Vec<WantedKeep> {
         let mut all = Vec::new();
         for (at, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_named) {

@@ -20,11 +20,11 @@ use crate::node::peers::directory::peer_name_of;
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Every Nth discovery round contacts the whole peer list, even if no member is missing.
 const FULL_ROUND_EVERY: u64 = 30;
-/// A node that rejoins as a new member removes the old member with the same host name after this many consecutive discovery rounds without
-/// a response. One round is not enough, because the node may still be connecting.
+/// A node that rejoins as a new member replaces the old member with the same host name. The old member is removed only after it has missed
+/// this many consecutive discovery rounds. One round is not enough, because the node may still be connecting.
 const MAX_SILENT_ROUNDS: u32 = 4;
-/// Marks a registered host name as provisional, as in `cache-1:8082?`, while a new member removes the dead member that had the name. If the
-/// new member dies too, its replacement finds both under the name and removes them.
+/// The suffix that marks a host name as being taken over, as in `cache-1:8082?`. A new member registers this form while it removes the dead
+/// member that had the name. If the new member dies too, the next replacement can find both dead members by name and remove them.
 const TAKEOVER_SUFFIX: char = '?';
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -62,7 +62,8 @@ pub(super) async fn track_peers(greeter: Arc<Greeter>) {
     }
 }
 
-/// Whether this member still has to register its host name from the peer list. Always `false` for a member that joined as a learner.
+/// Whether this member has yet to register its host name with the cluster. That name is the entry in the peer list that leads to this node.
+/// Always `false` for a member that joined as a learner.
 pub(super) fn lacks_name(node: &Node) -> bool {
     registered_name(node).is_none() && !node.peers.is_learner(node.peers.id)
 }
@@ -84,8 +85,8 @@ fn members_with_name(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
     members
 }
 
-/// Returns the name in the peer list that leads to this node. If the list contains the node's own host name, as for a Kubernetes pod, only
-/// that name is accepted. Another name could then reach the node only through a stale DNS record.
+/// Returns the name in the peer list that leads to this node. If the list contains the node's own host name, as for a Kubernetes pod, all
+/// other names are ignored. In that case, another name that leads here must come from a stale DNS record.
 fn find_local_name<'a>(node: &Node, round: &'a GreetingRound) -> Option<&'a PeerName> {
     let is_listed = round.0.iter().any(|(name, _)| name.matches_host(&node.name));
     round.name_of(&node.admission.key.0).filter(|name| !is_listed || name.matches_host(&node.name))

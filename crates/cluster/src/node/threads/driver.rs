@@ -409,7 +409,8 @@ impl catalogue::CatalogueMark {
     }
 }
 
-/// Whether `change` would turn a voter into a learner. Learners are added only when a node joins, so such a change is a stale duplicate.
+/// Whether `change` would turn a voter into a learner. A node is made a learner only when it joins, so such a change must be a late
+/// duplicate from that join.
 fn demotes_voter(change: &ConfChangeV2, state: &ConfState) -> bool {
     change.get_changes().iter().any(|single| {
         single.get_change_type() == ConfChangeType::AddLearnerNode

@@ -43,8 +43,9 @@ pub enum PinError {
     Conflict,
 }
 
-/// Pins each client's branch to one commit, across the cluster. A request calls [`Self::find`], then [`Self::propose`]
-/// if that finds nothing, and [`Self::confirm`] before it succeeds.
+/// Pins a branch to one commit per client across the cluster, so that a client's range requests cannot mix bytes from two commits. A
+/// request first looks for a pin with [`Self::find`]. If there is none, it calls [`Self::propose`]. In both cases, it must call
+/// [`Self::confirm`] before it succeeds.
 #[derive(Debug)]
 pub struct CommitPins {
     table: Mutex<PinTable>,

@@ -5,8 +5,8 @@
 use super::ledger::TermLedger;
 use super::tokens::CoveredTokens;
 
-/// Tokens issued within this time after a failed verification may not continue a download in mid-file. Otherwise a client that received
-/// wrong bytes could renew its token and complete a corrupt file.
+/// The length of the ban on resuming Xet downloads after a file fails verification. A token issued during the ban cannot resume in
+/// mid-file. Otherwise a client that received wrong bytes could renew its token and complete a corrupt file.
 const RESUME_BAN_MS: u64 = 120_000;
 /// The number of one-byte hash slots in [`SeenFiles`], the approximate set of files that have had Xet checksums.
 const FILE_SLOTS: usize = 1 << 18;
@@ -17,7 +17,8 @@ pub(super) struct LedgerLoss {
     round: u64,
 }
 
-/// An approximate set of the files that have had Xet checksums since the node started. It has false positives, but no false negatives.
+/// The files for which this node has tracked Xet download checksums since it started. Used to tell whether a file's earlier checksums may
+/// have been lost. The set has false positives, but no false negatives.
 #[derive(Debug)]
 pub(super) struct SeenFiles {
     started_ms: u64,
@@ -29,8 +30,8 @@ impl LedgerLoss {
         Self { lost_ms, round: ledger.round }
     }
 
-    /// Updates the set of Xet tokens that may continue a download in mid-file. If verification has restarted, earlier tokens are excluded,
-    /// because their checksums were discarded. Call this after every change to `ledger`.
+    /// Updates the set of Xet tokens that may resume a download in mid-file. Call this after every change to `ledger`, which holds the
+    /// file's checksums. A failed verification discards these checksums, so tokens issued before the failure may no longer resume.
     pub(super) fn observe(&mut self, ledger: &mut TermLedger, now_ms: u64) {
         if self.round != ledger.round {
             *self = Self::new(now_ms + RESUME_BAN_MS, ledger);
@@ -45,8 +46,8 @@ impl SeenFiles {
         Self { started_ms, slots: vec![false; FILE_SLOTS] }
     }
 
-    /// Records that a new checksum list was created for the file with this hash. Returns the latest time at which an earlier list may have
-    /// been lost: now if the file was seen before, and otherwise the node's start.
+    /// Records that a new checksum list was created for the file with this hash. Returns the latest time at which the node may have lost an
+    /// earlier list for the file. If the file is already in this set, that time is `now_ms`. Otherwise it is the node's start time.
     pub(super) fn record_new_ledger(&mut self, hash: u64, now_ms: u64) -> u64 {
         let slot = usize::try_from(hash % FILE_SLOTS as u64).unwrap_or_default();
         if std::mem::replace(&mut self.slots[slot], true) { now_ms } else { self.started_ms }
