@@ -41,7 +41,7 @@ const MAX_DISCARDED_SLICES: usize = 64 * 1024;
 /// clients get the header from the stored response.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
 
-/// The last three times, oldest first, that each of up to 1,024 large bodies was denied admission to the cache.
+/// Tracks up to 1,024 large bodies that the cache refused to admit. Each entry has the times of the last three refusals, oldest first.
 type RefusalTimes = BoundedTable<[Option<Instant>; 3], 1024>;
 
 /// Stores origin responses in the disk cache and looks them up.
@@ -140,7 +140,7 @@ impl ResponseStore {
         if is_current { self.cache.open_known(known) } else { None }
     }
 
-    /// Stores an alias so that requests for the response's `Content-Language` also find the `Vary` variant stored under `own_key`.
+    /// Stores an alias for the variant at `own_key`. For example, if it has `Content-Language: de`, `Accept-Language: de` then finds it.
     async fn add_language_alias(
         &self,
         key: &str,
