@@ -182,6 +182,11 @@ fn add_host(more: &mut MoreSettings, text: &str) -> Result<(), String> {
     let Ok(host) = ServedHost::new(with_port.map_or(text, |(name, _)| name)) else {
         return Err(format!("{text:?} is not a host name; write it as NAME or NAME:PORT"));
     };
+    if matches!(with_port, Some((_, 0))) {
+        return Err(format!(
+            "{text:?} has port 0, which no client can reach; name a port from 1 to 65535, or none"
+        ));
+    }
     more.host_ports.extend(with_port.map(|(_, port)| (host.clone(), port)));
     more.hosts.push(host);
     Ok(())
@@ -264,7 +269,7 @@ mod tests {
         for good in ["A:80", "[::1]"] {
             add_host(&mut more, good).expect("good");
         }
-        for bad in [":80", "a:", "a:65536", "http://a", "http://a:80"] {
+        for bad in [":80", "a:", "a:0", "a:65536", "http://a", "http://a:80"] {
             assert!(add_host(&mut more, bad).is_err(), "{bad}");
         }
         assert_eq!(more.hosts.iter().map(ServedHost::as_str).collect::<Vec<_>>(), ["a", "[::1]"]);
