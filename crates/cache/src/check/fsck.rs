@@ -3,7 +3,6 @@ use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
-use crate::device::file::FileAccess;
 use crate::device::{CacheFile, Device};
 use crate::durable::recover::{RecoveredState, recover};
 use crate::error::CacheError;
@@ -97,7 +96,7 @@ pub fn fsck(
     let path = path.as_ref();
     let failed =
         |what| move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source };
-    let file = CacheFile::open_existing(path, FileAccess { portable: false })?;
+    let file = CacheFile::open_for_reading(path)?;
     let (superblock, metadata_damage) = read_superblock(&file, path)?;
     // Give the index twice the memory that the maximum number of entries needs, so that recovery drops no entry.
     let index_memory = superblock.layout.max_entries().saturating_mul(32);

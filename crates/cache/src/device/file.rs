@@ -77,7 +77,7 @@ pub(crate) struct FileAccess {
     pub(crate) portable: bool,
 }
 
-/// An open, exclusively locked cache file.
+/// An open and locked cache file.
 #[derive(Debug)]
 pub(crate) struct CacheFile {
     buffered: File,
@@ -128,7 +128,7 @@ impl CacheFile {
             }
             Err(error) => return Err(failed("opening the cache file")(error)),
         };
-        lock(&buffered, path)?;
+        lock(path, || file::try_lock(&buffered))?;
         let (len, block_device) = length(&buffered).map_err(failed("measuring the cache file"))?;
         let fresh = len == 0;
         if fresh && size == 0 {
@@ -147,29 +147,38 @@ impl CacheFile {
             // Disable the kernel's read-ahead. The cache requests exactly the ranges that it needs, so read-ahead would only waste memory.
             page_cache::stop_read_ahead(&buffered);
         }
-        let file = Self {
+        Ok(OpenedFile { file: Self::new(buffered, direct, len), fresh })
+    }
+
+    /// Opens an existing file and locks it against writers. Without write permission, all reads go through the page cache.
+    pub(crate) fn open_for_reading(path: &Path) -> Result<Self, CacheError> {
+        let failed = |what| {
+            move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source }
+        };
+        let buffered = File::open(path).map_err(failed("opening the cache file"))?;
+        lock(path, || file::try_lock_for_reading(&buffered))?;
+        let (len, _) = length(&buffered).map_err(failed("measuring the cache file"))?;
+        page_cache::stop_read_ahead(&buffered);
+        Ok(Self::new(buffered, page_cache::open_direct(path), len))
+    }
+
+    fn new(buffered: File, direct: Option<File>, size: u64) -> Self {
+        Self {
             buffered,
             direct,
             read_handles: ReadHandles::default(),
             mapping: None,
             verified: None,
-            size: len,
+            size,
             sends_by_reference: AtomicBool::new(false),
             read_now: ReadNow::default(),
             watch: DiskWatch::default(),
-        };
-        Ok(OpenedFile { file, fresh })
+        }
     }
 
     /// Opens and locks an existing, non-empty file without changing it. Requires write permission.
+    #[cfg(test)]
     pub(crate) fn open_existing(path: &Path, access: FileAccess) -> Result<Self, CacheError> {
-        if let Err(source) = std::fs::metadata(path) {
-            return Err(CacheError::Io {
-                what: "opening the cache file",
-                path: path.to_path_buf(),
-                source,
-            });
-        }
         Self::open(path, 0, access).map(|opened| opened.file)
     }
 
@@ -441,12 +450,12 @@ impl Device for CacheFile {
     }
 }
 
-/// Locks the file exclusively, retrying for up to [`LOCK_TIMEOUT`]. A conflicting lock may be temporary: a killed process holds its lock
+/// Locks the file at `path`, retrying for up to [`LOCK_TIMEOUT`]. A conflicting lock may be temporary: a killed process holds its lock
 /// until its `io_uring` reads finish, and udev briefly locks a block device after each change.
-fn lock(file: &File, path: &Path) -> Result<(), CacheError> {
+fn lock(path: &Path, try_lock: impl Fn() -> Result<(), TryLockError>) -> Result<(), CacheError> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
-        match file::try_lock(file) {
+        match try_lock() {
             Ok(()) => return Ok(()),
             // Poll until the deadline, because a blocking `flock` has no timeout.
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => {

@@ -248,6 +248,24 @@ fn damage_body(cache: &Path, body: &[u8]) {
     std::fs::write(cache, bytes).expect("written");
 }
 
+#[test]
+fn fsck_needs_no_write_permission() {
+    let Setup { dir, node } = Setup::new();
+    node.kill();
+    let cache = dir.path().join("cli.cache");
+    let mut permissions = cache.metadata().expect("a file").permissions();
+    permissions.set_readonly(true);
+    std::fs::set_permissions(&cache, permissions).expect("changed");
+    let program = env!("CARGO_BIN_EXE_straightway");
+    let is_privileged = std::fs::File::options().write(true).open(&cache).is_ok();
+    let mut command = Command::new(if is_privileged { "setpriv" } else { program });
+    if is_privileged {
+        command.args(["--bounding-set=-dac_override", "--inh-caps=-dac_override", program]);
+    }
+    let checked = command.arg("fsck").arg(&cache).output().expect("the program runs");
+    assert!(checked.status.success(), "{}", text(&checked));
+}
+
 /// A request up to its body, or to where the connection ends.
 fn request_head(client: &mut TcpStream) -> Vec<u8> {
     let mut head = vec![0; 16 * 1024];

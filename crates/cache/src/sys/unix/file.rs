@@ -33,6 +33,11 @@ pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
     file.try_lock()
 }
 
+/// Locks `file` against writers. The lock is shared, because NFS refuses an exclusive one on a read-only descriptor.
+pub(crate) fn try_lock_for_reading(file: &File) -> Result<(), TryLockError> {
+    file.try_lock_shared()
+}
+
 /// Does a vectored read at `offset` (`preadv`). The read may be short.
 pub(crate) fn read_vectored_at(
     file: &File,

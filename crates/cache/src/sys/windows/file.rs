@@ -85,6 +85,11 @@ pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
     })
 }
 
+/// Takes the lock of [`try_lock`], which needs no write access.
+pub(crate) fn try_lock_for_reading(file: &File) -> Result<(), TryLockError> {
+    try_lock(file)
+}
+
 pub(crate) fn read_vectored_at(
     file: &File,
     buffers: &mut [IoSliceMut<'_>],
