@@ -3,7 +3,7 @@ use straightway_testing::wait_until;
 
 use crate::behind_routes::run;
 use crate::origins::{Origin, Reply};
-use crate::process::Node;
+use crate::process::{Node, body_of};
 
 #[test]
 fn a_signature_is_only_in_the_list_for_programs() {
@@ -26,6 +26,38 @@ fn a_signature_is_only_in_the_list_for_programs() {
     let logged = || std::fs::read_to_string(&log).unwrap();
     wait_until("the line of the request", || logged().contains(&format!("GET {shown} ")));
     assert!(!logged().contains("s3cret"), "{}", logged());
+}
+
+#[test]
+fn the_warning_about_damaged_bytes_has_no_signature() {
+    let target = "/a?v=1&sig=s3cret";
+    let body = || body_of("a", 1, 300_000);
+    for format in ["text", "json"] {
+        let origin = Origin::start();
+        origin.otherwise(move |_| Reply::ok(body()).with("cache-control: max-age=3600"));
+        let dir = tempfile::tempdir().unwrap();
+        let [cache, log] = ["cache", "log"].map(|name| dir.path().join(name));
+        let url = origin.url();
+        let flags = ["--size", "16MiB", "--log-format", format, "--origin", &url];
+        let mut node = Node::start(&cache, &flags);
+        assert_eq!(node.client().get(target).unwrap().status, 200);
+        wait_until("a stored response", || {
+            String::from_utf8_lossy(&run(&node, &["ls"]).stdout).contains("/a?")
+        });
+        node.child.terminate();
+        let mut bytes = std::fs::read(&cache).unwrap();
+        let needle = &body()[..64];
+        let at = bytes.windows(needle.len()).position(|window| window == needle).unwrap();
+        bytes[at] ^= 1;
+        std::fs::write(&cache, bytes).unwrap();
+
+        let node = Node::start_logged(&cache, &flags, &log);
+        assert_eq!(node.client().get(target).unwrap().status, 200);
+        let logged = || std::fs::read_to_string(&log).unwrap();
+        wait_until("the warning", || logged().contains("fail their checksum"));
+        assert!(!logged().contains("s3cret"), "{}", logged());
+        assert!(logged().contains("/a?v=1&sig=REDACTED"), "{}", logged());
+    }
 }
 
 #[test]
