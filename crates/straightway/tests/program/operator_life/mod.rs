@@ -96,6 +96,7 @@ fn live(seed: u64, steps: &[Step]) {
     let site = Site::new(Random::new(surroundings.next_u64()));
     let mut life = Life { site, random: Random::new(seed), models: [(0, true); MODELS] };
     (0..MODELS).for_each(|model| life.site.import(model, 0));
+    assert_eq!(life.pull_at_office(office_model), [true; 3]);
     for step in steps {
         println!("LIFE_SEED={seed}: {step:?}");
         life.take(*step);
@@ -106,11 +107,15 @@ fn live(seed: u64, steps: &[Step]) {
     }
     life.site.has_route = true;
     life.site.mount_all();
-    life.site.restart();
+    // Random steps seldom give the office anything new, so each life ends with a new public address and another version.
+    life.site.stop();
+    life.site.start_at(Some("/last"));
     life.check();
-    let pulled = life.pull_at_office(office_model);
+    life.remove(office_model);
+    life.import(office_model);
+    assert_eq!(life.pull_at_office(office_model), [true; 3]);
     life.site.kill();
-    life.site.check_office(office_model, life.models[office_model].0, pulled);
+    life.site.check_office(office_model, life.models[office_model].0, [true; 3]);
 }
 
 impl Life {
@@ -151,12 +156,7 @@ impl Life {
                 site.restart();
             }
             Flood => site.flood(),
-            Remove if site.has_route && self.models[model].1 => {
-                for name in artifacts(model) {
-                    site.run(&["rm", &name]);
-                }
-                self.models[model].1 = false;
-            }
+            Remove if site.has_route => self.remove(model),
             Purge if site.has_route => {
                 for folder in ["hub", "hub/api/models"] {
                     let prefix = format!("{}/{folder}/{}/", site.origin, model_name(model));
@@ -170,12 +170,25 @@ impl Life {
             }
             Import if site.has_route => {
                 let model = self.models.iter().position(|(_, is_kept)| !is_kept).unwrap_or(model);
-                let (version, is_kept) = self.models[model];
-                self.models[model] = (version ^ usize::from(!is_kept), true);
-                site.import(model, self.models[model].0);
+                self.import(model);
             }
             Unmount | Forget | Remove | Purge | Import => {}
         }
+    }
+
+    fn remove(&mut self, model: usize) {
+        if self.models[model].1 {
+            for name in artifacts(model) {
+                self.site.run(&["rm", &name]);
+            }
+            self.models[model].1 = false;
+        }
+    }
+
+    fn import(&mut self, model: usize) {
+        let (version, is_kept) = self.models[model];
+        self.models[model] = (version ^ usize::from(!is_kept), true);
+        self.site.import(model, self.models[model].0);
     }
 
     /// Returns which of the model's artifacts the node serves. The office must serve those too.

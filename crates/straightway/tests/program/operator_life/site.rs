@@ -199,8 +199,13 @@ impl Site {
 
     pub(super) fn restart(&mut self) {
         self.stop();
-        self.public_prefix =
-            self.random.one_of(&[None, None, Some(""), Some("/one"), Some("/two")]);
+        let public_prefix = self.random.one_of(&[None, None, Some(""), Some("/one"), Some("/two")]);
+        self.start_at(public_prefix);
+    }
+
+    /// Starts the stopped node with this prefix in its public address, or without such an address.
+    pub(super) fn start_at(&mut self, public_prefix: Option<&'static str>) {
+        self.public_prefix = public_prefix;
         self.node = Some(self.start().expect("the node starts"));
         wait_until("it is ready", || self.admin().get("/health/ready").unwrap().status == 200);
     }
@@ -306,6 +311,15 @@ impl Site {
                 .zip(expected)
                 .all(|(is_pulled, is_expected)| is_pulled || !is_expected)
         });
+        // A lock file names the wheel's own host, which the node's page does not. The office cannot verify that path and does not store it.
+        let wheel = &self.packages[model][version][0];
+        if self.node.is_some() && self.puller().found(&wheel.path).is_ok() {
+            wait_until(&format!("the office serves {}", wheel.path), || {
+                Puller::new(office.data)
+                    .found(&wheel.path)
+                    .is_ok_and(|answer| answer.body == wheel.payload())
+            });
+        }
         office.child.terminate();
         assert_eq!(self.indexes.requests(), requests_before, "the office has gone past its centre");
     }
