@@ -239,7 +239,7 @@ fn fsck_names_each_file_that_it_cannot_read() {
 }
 
 /// Flips a bit of `body` in the file `cache`.
-fn damage_body(cache: &Path, body: &[u8]) {
+pub(crate) fn damage_body(cache: &Path, body: &[u8]) {
     let mut bytes = std::fs::read(cache).expect("read");
     let needle = &body[..64];
     let at =

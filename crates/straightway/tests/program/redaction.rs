@@ -2,6 +2,7 @@
 use straightway_testing::wait_until;
 
 use crate::behind_routes::run;
+use crate::command_line::damage_body;
 use crate::origins::{Origin, Reply};
 use crate::process::{Node, body_of};
 
@@ -45,11 +46,7 @@ fn the_warning_about_damaged_bytes_has_no_signature() {
             String::from_utf8_lossy(&run(&node, &["ls"]).stdout).contains("/a?")
         });
         node.child.terminate();
-        let mut bytes = std::fs::read(&cache).unwrap();
-        let needle = &body()[..64];
-        let at = bytes.windows(needle.len()).position(|window| window == needle).unwrap();
-        bytes[at] ^= 1;
-        std::fs::write(&cache, bytes).unwrap();
+        damage_body(&cache, &body());
 
         let node = Node::start_logged(&cache, &flags, &log);
         assert_eq!(node.client().get(target).unwrap().status, 200);
