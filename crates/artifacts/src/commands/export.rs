@@ -116,8 +116,9 @@ impl Artifacts {
 
 /// Makes the importing site accept explicitly requested content, even if that site removed the content earlier.
 ///
-/// An import recognizes removed content by the lock file and bundle digests in `since`. This function therefore strips the digests of the
-/// lock files in `locked`, and also all bundle digests if `names_bundles` is `false`.
+/// `since` lists the files that earlier bundles delivered, each with the digests of its lock files and its bundle. The importing site uses
+/// these digests to skip content that it has removed. To prevent that, this function strips the digests of the lock files in `locked`. If
+/// `names_bundles` is `false`, it also strips all bundle digests.
 fn force_requested_content(
     since: BTreeSet<EarlierFile>,
     locked: &[LockedPackage],

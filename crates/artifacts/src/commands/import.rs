@@ -34,7 +34,8 @@ pub struct ImportRequest<'a> {
     pub mode: ImportMode,
     /// How long to keep the imported files. With `None`, the files are not replicated and may be evicted.
     pub keep: Option<KeepTime>,
-    /// Whether to skip, instead of failing on, the versions in an incremental bundle that need missing files from earlier bundles.
+    /// An incremental bundle omits files that earlier bundles delivered. If a version needs such a file and the file is missing, `true`
+    /// skips that version and `false` fails the import.
     pub skips_missing: bool,
 }
 
@@ -87,8 +88,9 @@ impl Artifacts {
         })
     }
 
-    /// Registers a bundle's files in the ledger for the duration of the import (a lease). If the files should be kept, the lease also
-    /// protects them from eviction. If there is no room for that, returns an unprotected lease and the error to report after the import.
+    /// Takes a lease, which registers a bundle's files in the ledger for the duration of the import. If `request.keep` is set, the lease
+    /// also protects the files from eviction. If the cache has no room to protect them, the result is a lease without protection, plus an
+    /// error for the caller to report after the import.
     async fn lease_bundle(
         &self,
         wanted: &[WantedPaths],

@@ -86,8 +86,8 @@ impl Artifacts {
 
     /// Builds the records (file lists and metadata) of the stored versions that match `names`.
     ///
-    /// `wanted` has the keys of the files that the command selected. A model's other files are marked as deliberately omitted, unless they
-    /// are kept. If no file of a model is in `wanted`, all its stored files count as selected.
+    /// `wanted` has the keys of the files that the command selected. A model's file is marked as deliberately omitted if it is neither
+    /// selected nor kept (protected from eviction). If `wanted` has no file of a model, all stored files of that model count as selected.
     pub(crate) async fn describe(
         &self,
         operator: &BundleOperator,
@@ -233,8 +233,9 @@ impl LedgerAdditions {
     }
 }
 
-/// Marks a model's files as deliberately omitted if they are neither kept nor selected by `is_wanted`. Clients may have pulled such files,
-/// and evicting them must not make the kept model look incomplete. Does nothing if no file is selected.
+/// Marks a model's files as deliberately omitted, except those that `is_wanted` selects or that are kept (protected from eviction). The
+/// marked files may be cached because a client pulled them. Without the mark, their eviction would make the model look incomplete. Does
+/// nothing if `is_wanted` selects no file.
 fn omit_pulled_files(
     record: &mut ArtifactRecord,
     stored: &Artifact,

@@ -17,7 +17,7 @@ pub(super) struct SegmentStanding {
     pub(super) gain_bytes: u64,
 }
 
-/// The segments chosen to be freed next, each identified by its first region.
+/// The segments chosen to be freed next. Each is identified by the index of its first region (allocation unit of the cache file).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ReclaimChoice {
     /// Segments without live objects.

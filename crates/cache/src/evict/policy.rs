@@ -104,8 +104,9 @@ fn sort_by_eviction_order(some: &mut [&SegmentView], all: &[SegmentView], total:
     some.sort_by_key(|segment| (segment.main != main_first, segment.age));
 }
 
-/// Finds `regions` adjacent regions that are cheapest to free. Free regions cost nothing, and occupied regions cost more the later they
-/// would be evicted. Regions of segments in use are excluded. Returns `None` if no range qualifies.
+/// Finds the range of `regions` adjacent regions (allocation units of the cache file) that is cheapest to free. A free region costs
+/// nothing. An occupied region costs more the later it comes in the eviction order. Segments that are in use cannot be freed, so their
+/// regions are excluded. Returns `None` if no range qualifies.
 pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Range<u32>> {
     let mut by_age: Vec<&SegmentView> = segments.iter().collect();
     sort_by_eviction_order(&mut by_age, segments, total);

@@ -66,7 +66,8 @@ pub(crate) struct ExtentHeader<'a> {
 /// The header fields that are not part of the public [`ObjectMeta`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HeaderAnnex {
-    /// Opaque bytes supplied by the caller. In the header of a body part, holds the key hash of the owning object instead.
+    /// Opaque bytes supplied by the caller. The parts of a large body have their own headers, in which this field holds the key hash of the
+    /// object that the part belongs to.
     pub(crate) attributes: Bytes,
     /// How the body is split into separately stored parts. `None`: the body directly follows the header.
     pub(crate) divided: Option<DividedBody>,
@@ -74,8 +75,8 @@ pub(crate) struct HeaderAnnex {
     pub(crate) outlives: bool,
 }
 
-/// Ties a body's checksums to its header, to detect a new header in front of an old body after a power failure. Excludes the segment's
-/// sequence number, which changes when the object is moved.
+/// Ties a body's checksums to its header. After a power failure, the disk may hold a new header followed by an old body, and the stamp
+/// detects that. The stamp does not cover the segment's sequence number, because that number changes when the object is moved.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ChecksumStamp {
     /// The hash of the object's key.

@@ -8,14 +8,14 @@ pub(super) const ONE_READ: u32 = 256;
 /// The maximum use count. The cap limits how long formerly hot data stays cached.
 const MAX_USE_COUNT: u32 = 16 * ONE_READ - 1;
 const COUNT_BITS: u32 = MAX_USE_COUNT.count_ones();
-/// Controls how fast read counts decay. All counts are halved after this many repeat reads per tracked entry, counting both the cached body
-/// pieces and the slots for evicted ones.
+/// Controls how fast read counts decay. All counts are halved after `READS_BEFORE_HALVING * entries` repeat reads. `entries` is the number
+/// of cached body pieces plus the number of slots in the eviction history.
 const READS_BEFORE_HALVING: u64 = 2;
-/// The size of the history of evicted body pieces (*ghosts*), in entries per cached frame.
+/// Number of evicted body pieces (*ghosts*) whose read counts are remembered, for each 2 MiB frame of the RAM cache.
 const GHOSTS_PER_FRAME: usize = 16;
 
-/// The read count of a cached body piece. The upper bits store the global number of halvings at the last update, so that the count can
-/// decay lazily.
+/// The read count of a cached body piece. All counts are halved periodically, but each count is updated lazily. The upper bits record how
+/// many halvings had happened at the last update, so that the missed ones can be applied later.
 #[derive(Debug, Default)]
 pub(super) struct UseCount(AtomicU32);
 
@@ -55,8 +55,8 @@ impl UseHistory {
         }
     }
 
-    /// Grows the eviction history to suit a cache of `frames` frames. Growing clears the history, so the size is rounded up to a power of
-    /// two to make that rare.
+    /// Grows the eviction history to suit a RAM cache of `frames` 2 MiB blocks. `windows` is the number of cached body pieces. Growing
+    /// clears the history, so the size is rounded up to a power of two to make growing rare.
     pub(super) fn grow_for(&mut self, frames: usize, windows: usize) {
         self.windows = windows;
         let wanted = (frames * GHOSTS_PER_FRAME).next_power_of_two();

@@ -38,8 +38,8 @@ pub(crate) fn run(purging: &Arc<PurgeContext>) {
     }
 }
 
-/// Removes and counts the objects of new purge rules, using the key index. Returns `false` if a rule needs a full scan instead, because the
-/// key index is incomplete or has too many matches.
+/// Uses the key index to find, remove and count the objects that match new purge rules. Returns `false` if a rule needs a full scan
+/// instead. That happens if the key index is incomplete, or if the rule matches too many keys.
 fn remove_by_key_index(purging: &Arc<PurgeContext>) -> bool {
     let index = &purging.catalog.index;
     let mut is_counted = true;

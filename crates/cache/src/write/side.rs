@@ -94,8 +94,8 @@ impl WriteSide {
         Err(self.no_space_error(len))
     }
 
-    /// Selects the upload budget for a body, depending on whether the body is exempt from eviction (`is_kept`). Also returns how many bytes
-    /// of that budget are unavailable, because they are reserved for exempt objects.
+    /// Returns `(upload budget, unavailable bytes)` for a body. A body that is exempt from eviction (`is_kept`) uses a separate budget, all
+    /// of which is available. Other bodies use the ordinary budget, minus the bytes reserved for exempt objects.
     pub(super) fn budget_for(&self, is_kept: bool) -> (&Arc<UploadBudget>, u64) {
         if is_kept { (&self.kept_budget, 0) } else { (&self.budget, self.catalog.kept_bytes()) }
     }

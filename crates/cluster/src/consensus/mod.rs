@@ -249,9 +249,9 @@ impl Core {
         self.offer_snapshots_again();
     }
 
-    /// Returns how many ticks the caller may postpone and deliver later, because they cannot start an election or send a message. The
-    /// result is at most this member's heartbeat interval, so that catching up after a process pause advances the election timer only
-    /// slightly.
+    /// Returns how many of the next ticks cannot start an election or send a message. The caller may postpone these ticks and deliver them
+    /// later. The count is capped at this member's heartbeat interval, so that the election timer advances only slightly when the caller
+    /// catches up after a process pause.
     pub(crate) fn deferrable_ticks(&self) -> u32 {
         let raft = &self.raw.raft;
         let ticks = if raft.state != StateRole::Follower || raft.leader_id == 0 {

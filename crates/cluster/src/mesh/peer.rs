@@ -86,7 +86,8 @@ pub(super) struct MeshPeer {
     pub(super) via: (RaftId, u32),
     /// When this node began to send heartbeats to the peer.
     pub(super) since: Option<BootTime>,
-    /// When the peer last answered a heartbeat directly. Skipping a heartbeat to a responsive peer also counts as an answer.
+    /// When the peer last answered a heartbeat directly. Also updated when this node saves traffic by skipping a heartbeat to a responsive
+    /// peer.
     pub(super) last_direct: Option<BootTime>,
     /// Whether this node has sent a heartbeat and is still waiting for a direct reply.
     is_awaited: bool,
@@ -216,9 +217,9 @@ impl MeshPeer {
                 .is_some_and(|silent| silent >= doubt.saturating_add(self.direct.reply_timeout()))
     }
 
-    /// Determines whether the peer is reachable directly, through a relay, or not at all. A path is down after silence for `limit` plus the
-    /// expected round-trip time. On the path in use, silence counts only from `awake_since`, when this node started or last resumed from a
-    /// pause.
+    /// Determines whether the peer is reachable directly, through a relay, or not at all. A path is down once it has been silent for
+    /// `limit` plus the expected round-trip time. `awake_since` is when this node started or last resumed from a pause. For the path
+    /// currently in use, silence before that time is ignored.
     pub(super) fn reachability(
         &self,
         now: BootTime,

@@ -107,8 +107,9 @@ pub(super) fn access<T: Archivable>(bytes: &[u8]) -> Result<&T::Archived, CodecE
     Ok(archived)
 }
 
-/// Validates an archive that nests at most `levels` deep, and returns `(value, repeats)`. A repeat is a pointer to an already validated
-/// shared value, which hides depth from rkyv. `repeats` is the largest number of them on any path from the root (see [`Chains`]).
+/// Validates an archive that nests at most `levels` deep, and returns `(value, repeats)`. A *repeat* is a pointer to a shared value that is
+/// already validated. rkyv does not follow such a pointer, so it underestimates the depth. `repeats` is the largest number of such pointers
+/// on any path from the root (see [`Chains`]).
 fn access_within<T: Archivable>(
     bytes: &[u8],
     levels: usize,
@@ -139,8 +140,8 @@ fn with_aligned<T: Archive, R>(bytes: &[u8], read: impl FnOnce(&[u8]) -> R) -> R
 #[derive(Debug)]
 pub struct Chains<'a> {
     validator: SharedValidator,
-    /// The chain length of each validated shared value, by address. On each path down from the value, the pointers to already validated
-    /// values are counted, and the largest count is the chain length.
+    /// Maps the address of each validated shared value to its chain length. The chain length is the largest number of repeated pointers on
+    /// any path down from the value. A pointer is *repeated* if its target was already validated.
     finished: HashMap<usize, usize>,
     /// The longest chain of shared pointers found so far under the value being validated. After validation, this is the result for the
     /// root.

@@ -76,7 +76,8 @@ impl<T: Ord + Clone> Facts<T> {
         self.extend(values.into_iter().map(|value| Fact { value, made_by }));
     }
 
-    /// Relabels all values as added by `change`. They then survive a merge with a ledger copy that removed them concurrently.
+    /// Marks all values as newly added by `change`. If another copy of the ledger has concurrently removed the values, they then survive
+    /// the merge with that copy.
     pub(crate) fn confirm(&mut self, change: ChangeId) {
         for fact in &mut self.0 {
             fact.made_by = change;

@@ -60,8 +60,8 @@ pub(super) fn attach_referrers<E>(
     Ok(whole)
 }
 
-/// Returns the digest of the manifest that a signature or referrer refers to. Returns `None` for a referrer with an ordinary tag, which
-/// counts as a separate artifact.
+/// Returns the digest of the image manifest that `record` is attached to, if `record` is a signature or another OCI referrer. A referrer
+/// with an ordinary tag counts as a separate artifact, so it yields `None`.
 fn subject_of(record: &ArtifactRecord) -> Option<String> {
     match record.tags.first().filter(|_| record.kind.shape() == ArtifactShape::Image) {
         Some(tag) => subject_of_tag(tag),

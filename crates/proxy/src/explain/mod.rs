@@ -157,8 +157,8 @@ impl<'a> RequestExplainer<'a> {
         request.is_mirror_step() && are_all_failing(&request.route.settings, &servers)
     }
 
-    /// Predicts a miss if a requested slice of the cached response is missing, or a bypass if only the origin can evaluate the request.
-    /// Returns `None` if neither applies.
+    /// Checks whether a request needs the origin although a cached response was found. Returns a miss if a requested slice is not stored.
+    /// Returns a bypass if only the origin can evaluate the request. Otherwise returns `None`.
     fn predict_miss_or_bypass(
         &self,
         request: &ProxyRequest,

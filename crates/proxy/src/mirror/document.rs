@@ -34,8 +34,9 @@ pub(super) fn prepare(fields: &mut HeaderMap) {
     }
 }
 
-/// Converts the origin's response into its stored form by decompressing it and rewriting its links. `url` is the response's final URL, and
-/// `asked_tag` is the `If-None-Match` value before [`prepare`].
+/// Converts the origin's response into its stored form by decompressing it and rewriting its links. `url` is the response's final URL.
+/// `asked_tag` is the request's original `If-None-Match` value, before [`prepare`] changed it. A 304 response gets that value as its
+/// `ETag`.
 pub(super) fn receive(
     request: &ProxyRequest,
     rewrite: Option<Rewrite>,

@@ -19,10 +19,11 @@ use crate::upstream::{FromBackup, OriginBody, StatusClass};
 /// The header that preserves the service's original status when a 404 or 410 is converted to a 403. The conversion makes the cache, and
 /// cluster members of any release, treat the response as denied access.
 const SERVICE_STATUS: HeaderName = HeaderName::from_static("straightway-service-status");
-/// Maximum number of entries in each table of [`DeniedLogins`]. Losing an entry delays detecting a revocation until the denied user and
-/// another user have both sent new requests.
+/// Maximum number of entries in each table of [`DeniedLogins`]. A revocation is detected when the service denies one user and then serves
+/// another. If an entry is evicted, detection is delayed until both users have sent new requests.
 const MAX_ENTRIES: usize = 16 * 1024;
-/// Maximum number of cached responses per URL that are tracked as still being served after the service returned a 404 or 410.
+/// Maximum number of cache keys remembered per URL. These keys identify cached responses that the node still serves although the service
+/// now returns a 404 or 410.
 const MAX_KEYS: usize = 8;
 
 /// Tracks which credentials the service has recently denied or accepted, to detect revoked access. Results are tracked per kept URL and per

@@ -43,8 +43,8 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a client's request waits for the other members to remove a response. It exceeds the time for which a partitioned member may
-/// keep serving.
+/// How long a client's request waits for the other members to purge a response. The timeout is long enough for a partitioned member, which
+/// cannot receive the purge, to stop serving.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of purges running in the background after their requests were answered. The cluster separately limits how many are
 /// proposed at once.
@@ -90,7 +90,8 @@ pub(crate) struct Peers {
     /// When the last purge was applied, in milliseconds since the Unix epoch.
     purged_at_ms: AtomicU64,
     removals: Arc<Semaphore>,
-    /// The number of cache misses since a key's previous owner last supplied a response.
+    /// The number of consecutive cache misses for which no previous owner of the key supplied a response. Previous owners are queried less
+    /// often once this number is high.
     misses_in_vain: AtomicU64,
     /// The members whose first connection has been established or has timed out, so that requests no longer wait for it.
     met: BoundedTable<(), 1024>,
@@ -138,8 +139,8 @@ impl Peers {
         route_to(&self.cluster.keeper(key)?, route)
     }
 
-    /// Whether `members` form a majority of the Raft voters, in both sets of a joint configuration. `None` stands for the local member.
-    /// Always true while this member is serving without a majority by configuration.
+    /// Whether `members` form a majority of the Raft voters. `None` stands for the local member. During joint consensus, both voter sets
+    /// need a majority. If this member has lost the majority and is configured to serve anyway, the result is always `true`.
     pub(crate) fn is_quorum(&self, members: impl Iterator<Item = Option<u64>>) -> bool {
         let members: Vec<_> = members.collect();
         let has_most = |voters: &[Option<u64>]| {
@@ -171,8 +172,8 @@ impl Peers {
         self.cluster.ask(member, call, CALL_TIMEOUT).await
     }
 
-    /// Returns the members that may have owned `key` before the local member, most recent first. Usually empty once such queries have
-    /// stopped finding responses.
+    /// Returns the members to query on a cache miss because they may have owned `key` earlier, most recent owner first. After
+    /// `MAX_FORMER_OWNER_MISSES` unsuccessful queries in a row, most calls return an empty list.
     pub(crate) fn former_owners(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
         let misses = self.misses_in_vain.fetch_add(1, Ordering::Relaxed);
         if misses >= MAX_FORMER_OWNER_MISSES && !misses.is_multiple_of(MISSES_PER_OWNER_QUERY) {
@@ -369,7 +370,8 @@ impl Peers {
         timeout(REMOVAL_TIMEOUT, self.cluster.purge_softly(prefix)).await.unwrap_or(false)
     }
 
-    /// Returns the [`APPLIED_INDEX_HEADER`] header for a response to another member. Must be called before the cache lookup.
+    /// Returns the [`APPLIED_INDEX_HEADER`] header, from which another member can tell whether this member's response predates a purge.
+    /// Must be called before the cache lookup.
     pub(crate) fn applied_index_header(&self) -> (HeaderName, HeaderValue) {
         (APPLIED_INDEX_HEADER, self.cluster.applied().into())
     }

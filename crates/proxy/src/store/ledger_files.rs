@@ -68,8 +68,8 @@ impl LedgerFiles {
         self.found.lock().remove(name)
     }
 
-    /// Durably replaces the file `name` with `content`. If that fails, tries to delete the outdated file. A write that has started has no
-    /// timeout, so it cannot change the file after this returns.
+    /// Durably replaces the file `name` with `content`. If that fails, tries to delete the outdated file. Once the write has started, this
+    /// method waits for it without a timeout. An abandoned write could otherwise change the file after the method has returned.
     pub(crate) async fn write(&self, name: &str, content: Vec<u8>) -> WriteOutcome {
         let Ok(Ok(permit)) = timeout(WRITE_TIMEOUT, self.writers.clone().acquire_owned()).await
         else {

@@ -26,8 +26,8 @@ pub enum MissedPurges {
 }
 
 impl ResponseStore {
-    /// Purges all responses, because the node may have missed purges. If the node has kept (eviction-protected) content, nothing is removed
-    /// yet. The store is instead marked as unsafe to serve until the caller has run [`Self::sort_out`] and [`Self::end_doubt`].
+    /// Handles possibly missed purges. A node without kept (eviction-protected) content purges all responses. A node with kept content
+    /// removes nothing yet, and marks the store as unsafe to serve. The caller must then run [`Self::sort_out`] and [`Self::end_doubt`].
     ///
     /// # Errors
     /// Fails if the change cannot be written to disk. It still applies until the next restart.

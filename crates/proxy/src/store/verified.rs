@@ -22,8 +22,8 @@ use crate::request::mirrored::{VERIFIED_HEADER, parse_header};
 
 /// The header that records a slice's checksum. Each slice is stored with its own copy of the response headers.
 const CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightway-checksum");
-/// The header that records a slice's checksum when it matches the checksum of a verified copy of that slice. Its presence marks the slice
-/// as verified. Other slices use [`CHECKSUM_HEADER`].
+/// The header that stores the checksum of a verified slice. It replaces [`CHECKSUM_HEADER`] if the slice has the same checksum as another
+/// copy that is already verified.
 const VERIFIED_CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightway-right-checksum");
 
 /// The kind of object that a checksum covers, which determines the header that stores the checksum.

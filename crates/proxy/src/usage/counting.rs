@@ -14,7 +14,8 @@ use crate::store::attributes::{DecodedAttributes, decode};
 /// Maximum size of each of the two tables that attribute blobs to repositories: one of blobs, and one of references to blobs. Blobs beyond
 /// the limit are reported as unattributed. Both tables together take about 16 MiB.
 const MAX_BLOBS: usize = 100_000;
-/// Maximum total length of the row prefixes that are remembered for attributing blobs to report rows.
+/// Maximum total length of the stored labels, in bytes. A label is the prefix that names a row of the usage report. It is stored so that
+/// blobs can be attributed to that row.
 const MAX_LABEL_BYTES: usize = 1 << 20;
 /// The index of the usage group for objects stored directly on the node.
 const OWN_OBJECTS_GROUP: usize = 0;
@@ -31,9 +32,9 @@ pub struct UsageCounter<'a> {
     node: &'a str,
     /// The key prefixes to count. They do not overlap.
     prefixes: Vec<String>,
-    /// For each route, the requested prefix relative to the route's path, or `None` unless the route is a mirror that matches the prefix.
-    /// It selects the files that a mirror fetched from servers other than its origin, because their keys do not start with any of
-    /// `prefixes`.
+    /// The requested prefix, relative to each route's path. An entry is `Some` only for a mirror that matches the prefix. A mirror can
+    /// fetch files from servers other than its origin. The keys of those files do not start with any of `prefixes`, so they are matched
+    /// against this field instead.
     below_mirrors: Vec<Option<String>>,
     largest: LargestPrefixes,
     /// Maps `(group, prefix)` to a label index, for each report row that blobs may be attributed to.
@@ -247,8 +248,9 @@ fn up_to_slash(text: &str, start: usize) -> &str {
     slash.map_or(text, |slash| &text[..=start + slash])
 }
 
-/// Returns the prefix of the report row for a response: its URL through the first slash after offset `max(matched, start)`. `matched` is
-/// the length of the prefix that the user asked for. The query may hold secrets, so it is left out unless that prefix includes it.
+/// Returns the URL prefix under which the usage report counts a response. The URL is cut after the first slash beyond
+/// `max(matched, start)`, where `matched` is the length of the prefix that the user asked for. The query may hold secrets, so it appears
+/// only as far as the user typed it.
 fn row_of<'k>(key: &'k str, url: &'k str, matched: usize, start: usize) -> &'k str {
     let path = url.split('?').next().unwrap_or(url);
     let start = start + usize::from(path.as_bytes().get(start) == Some(&b'/'));

@@ -39,7 +39,7 @@ struct ListedObject {
     last_modified_ms: u64,
     expires_ms: Option<u64>,
     tags: Vec<String>,
-    /// If this object maps a mirror's URL to a file, the number of the file's `len` bytes that are stored. `None` for other objects.
+    /// How many of the file's `len` bytes are in the cache. Set only for an object that maps a mirror's URL to a file.
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_bytes: Option<u64>,
 }

@@ -293,9 +293,9 @@ impl FeedHub {
         conn.queue_frame(slot.frame(conn.event_encoding(), forms).clone())
     }
 
-    /// Queues the next urgent event, such as a purge, ahead of a lagging subscriber's backlog. Events within [`BURST_EVENTS`] of the
-    /// subscriber's cursor are left to normal delivery. Returns whether an urgent event was examined, even if the subscriber's filter
-    /// rejected it.
+    /// Queues the next urgent event, such as a purge, ahead of a lagging subscriber's backlog. Ignores the subscriber's next
+    /// [`BURST_EVENTS`] events, because they will be delivered soon anyway. Returns `true` if an urgent event was found, even if the
+    /// subscriber's filter rejected it.
     fn send_urgent_ahead(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let soon = conn.cursor + BURST_EVENTS as u64;
         if self.view.next_offset() <= soon || conn.ahead.len() == MAX_URGENT_AHEAD {

@@ -55,7 +55,8 @@ impl Reserved {
         self.seat.permit = permit;
     }
 
-    /// Stores `watcher`, the guard that keeps matching HTTP requests being published, until the subscriber disconnects.
+    /// Holds the guard `watcher` until the subscriber disconnects. While the guard exists, the node publishes the HTTP requests that match
+    /// the subscriber's filter.
     pub(crate) fn set_watcher(&mut self, watcher: Option<RequestWatcher>) {
         self.seat.watcher = watcher.map(Box::new);
     }

@@ -25,8 +25,8 @@ impl AckState {
         }
     }
 
-    /// Called when an HTTP/1 read would block. Sends the delayed ACK at once if a request is in progress, because the rest of the request
-    /// is then missing and the client may be waiting for the ACK.
+    /// Called when an HTTP/1 read would block. If a request is in progress, sends the delayed ACK at once. A client that uses Nagle's
+    /// algorithm may be withholding the rest of the request until it gets that ACK.
     pub(super) fn on_read_blocked(&mut self, phase: Phase, tcp: &TcpStream) {
         if *self == Self::Delayed
             && matches!(phase, Phase::Head | Phase::Handling | Phase::Receiving)

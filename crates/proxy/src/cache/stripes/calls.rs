@@ -41,8 +41,8 @@ const WARM_TIMEOUT: Duration = Duration::from_secs(20);
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a member's reply. Large enough to describe a body with the maximum number of slices.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
-/// Maximum number of slice checksums per reply, since each may need a disk read. A reply covers all slices stored up to some millisecond,
-/// so it exceeds this number if several slices share that timestamp.
+/// Maximum number of slice checksums per reply, since each may need a disk read. Slices that were stored in the same millisecond are always
+/// reported together, so a reply can exceed this limit.
 pub(super) const SUMS_PER_CALL: usize = 64;
 
 /// A member's JSON reply about the slices that it stores of a striped body.
@@ -220,7 +220,8 @@ impl HttpCache {
         None
     }
 
-    /// Lists the slices that this member holds. A warming call fails if they are not durable.
+    /// Lists the slices of `body` that this member stores. If `call` comes from the `warm` command, also flushes the slices to disk, and
+    /// fails if the flush fails.
     async fn report_held_slices(
         &self,
         call: &ProxyRequest,
@@ -244,8 +245,9 @@ impl HttpCache {
         Ok(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
     }
 
-    /// Returns this member's rank, which decides which of several members hashes the body. Returns `None` unless `call` asks for checksums
-    /// and a local digest check is running. Also wakes that check if it is paused, because the calling member may wait for its result.
+    /// Returns this member's rank in the election of the member that hashes the body. There is a rank only if `call` asks for checksums and
+    /// a local digest check is running. If that check is paused, this also wakes it, because the calling member may wait for the check's
+    /// result.
     fn digest_check_rank(
         &self,
         call: &ProxyRequest,

@@ -62,13 +62,14 @@ thread_local! {
 pub struct MirrorHit {
     /// Whether the answer counts as a hit, and if not, why.
     pub result: CacheResult,
-    /// The kind of cache request that found the body, and `true` if that request had the client's credentials. Needed to fetch the body
-    /// from the origin again. `None` if there is no such body.
+    /// How to fetch the body from the origin again, as `(kind of request, whether it carries the client's credentials)`. Set only if the
+    /// body is read from a fresh cached response.
     pub(super) step: Option<(MirrorStep, bool)>,
     pull: Option<Pull>,
 }
 
-/// A snapshot of the node's change counters, taken before a request is handled. A later change invalidates the remembered response.
+/// A snapshot of the node's change counters, taken before a request is handled. The response may be remembered for repeated requests, and
+/// becomes invalid when the counters change.
 pub(super) struct NodeCounters {
     soft_purges: u64,
     records: Option<ChangeWatch>,
@@ -95,7 +96,8 @@ struct HotAnswer {
 }
 
 enum AnswerSource {
-    /// The headers come from the fresh stored response `head`. `is_name` is true if the body is stored in a separate entry.
+    /// The headers come from the fresh stored response `head`. `is_name` is true if `head` is a *name*: a cache entry that only maps the
+    /// URL to a separately stored body.
     Fresh {
         head: FreshSource,
         is_name: bool,
@@ -239,8 +241,8 @@ impl MirrorService {
 }
 
 impl HotAnswer {
-    /// Returns whether this entry is still unexpired at `now`. If it is based on a fresh cached response, also updates `Age` and
-    /// `Cache-Status` and marks that response as used, once per second.
+    /// Returns whether this entry is still valid at `now`. An entry that comes from a fresh cached response is also refreshed once per
+    /// second. The refresh updates `Age` and `Cache-Status`, and marks the cached response as used to delay its eviction.
     fn update_age(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
@@ -271,8 +273,8 @@ impl HotAnswer {
     }
 }
 
-/// Returns the source and body of `answer` for this thread's table of recent responses, or `None` if `answer` cannot be reused. `revision`
-/// is the version of the cache's contents, which must have been read before `answer` was built.
+/// Extracts the source and body of `answer`, to store them in this thread's table of recent responses. Returns `None` if `answer` cannot be
+/// reused. `revision` is the cache's change counter. The caller must read it before building `answer`.
 fn source_and_body(
     basis: &AnswerBasis,
     revision: Option<StoredRevision>,
@@ -303,8 +305,8 @@ fn source_and_body(
     Some((source, body))
 }
 
-/// Returns the deadline for reusing a response, in Unix milliseconds: the earlier of its separately stored body's expiry and `now +
-/// basis.lifetime`. Returns `u64::MAX` if neither applies.
+/// Returns the deadline for reusing a response, in Unix milliseconds. Two optional limits apply, and the earlier one wins:
+/// `now + basis.lifetime`, and the expiry of the body if it is stored separately. Returns `u64::MAX` if there is no limit.
 fn reuse_deadline_ms(basis: &AnswerBasis, now: Timestamp) -> u64 {
     let of_body = basis.body.as_ref().map(|body| body.time_to_live(now));
     let left = of_body.into_iter().chain(basis.lifetime).min();

@@ -31,9 +31,10 @@ pub(super) enum WriterState {
     #[default]
     Idle,
     Writing,
-    /// A write timed out, or the checksum file could be neither replaced nor removed, so the disk may hold outdated checksums.
+    /// The disk may hold outdated checksums. Either a write timed out, or both replacing and removing the checksum file failed.
     Stuck,
-    /// Responses do not wait for writes, because no saved state could be used to resume a current download.
+    /// Saving has failed, and responses no longer wait for it. This is safe because the disk holds no state from which a current download
+    /// could be resumed.
     Off,
 }
 
@@ -50,8 +51,9 @@ impl SaveState {
         Self { saved, written: None, failed: None, writer }
     }
 
-    /// Returns the next action needed to save at least `terms` checksums under the ledger ID `number`. If the checksum file can be neither
-    /// written nor removed, resets `ledger`, which fails its downloads.
+    /// Returns the next action needed to save at least `terms` checksums. `ledger` is the file's list of range checksums, and `number` is
+    /// the ID by which a download refers to that list. If the disk may hold outdated checksums that cannot be replaced or removed, resets
+    /// `ledger`. Downloads that depend on it then fail.
     pub(super) fn next_step(
         &mut self,
         ledger: &mut TermLedger,

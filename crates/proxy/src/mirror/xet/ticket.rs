@@ -34,8 +34,8 @@ pub(super) enum TicketScope {
     File,
     /// Allows listing the terms (byte ranges) of any file in a revision. The ticket's `target` is that revision's token endpoint.
     Revision,
-    /// Allows downloading byte ranges of the file version with the `ETag` `tag` and the length `len`. `check` identifies the checksum list
-    /// that verifies the ranges. The download fails if that list is discarded.
+    /// Allows downloading byte ranges of one version of a file. `tag` is that version's `ETag`, and `len` is its length. `check` is the ID
+    /// of the checksum list against which the node verifies the ranges. If the node discards that list, the download fails.
     Terms { tag: String, len: u64, check: u64 },
 }
 

@@ -27,8 +27,8 @@ const RESAVE_AFTER: Duration = Duration::from_mins(1);
 /// How long a member reuses the replies of a quorum. It asks the quorum before sending a file's last byte, to learn whether any member has
 /// sent unverified bytes of the file.
 ///
-/// The value is shorter than the timeout for calls between members. If another member cannot notify this member of unverified bytes, the
-/// old replies expire before that call times out.
+/// The value is shorter than the timeout for calls between members. Suppose that another member tries to notify this member of unverified
+/// bytes, and the call times out. By then the old replies have expired, so this member asks the quorum again.
 const QUORUM_REPLY_LIFETIME: Duration = Duration::from_secs(1);
 /// The highest possible bid ([`RangeLedger::claim`]). Cluster members bid for the job of verifying a file, and the highest bid wins. A
 /// member that is already verifying bids this value, so that it keeps the job.
@@ -76,8 +76,9 @@ pub(crate) enum LedgerStage {
 pub(crate) struct BlockSums {
     pub(crate) first: u64,
     pub(crate) sums: Vec<u64>,
-    /// Whether the checksums come from a read that matched the file's digest. A list with this flag whose `first` equals the file's block
-    /// count is an end marker. It means that all members have compared their checksums with the verified ones.
+    /// Whether the checksums are verified, meaning that they come from a read that matched the file's digest. As a special case, a verified
+    /// list that starts at the end of the file (`first` equals the block count) is an end marker. The marker says that all members have
+    /// compared their checksums with the verified ones.
     pub(crate) are_right: bool,
 }
 
@@ -137,8 +138,8 @@ impl RangeLedger {
         self.pages.len()
     }
 
-    /// Frees the checksums. If active downloads have unverified blocks, starts refusing ranges, because those blocks can no longer be
-    /// checked.
+    /// Discards the checksums to free memory. Blocks that were sent unverified can then no longer be checked. If an active download has
+    /// such blocks, range requests for the file are therefore refused.
     pub(super) fn evict(&mut self, now: Instant) {
         if self.stage == LedgerStage::Open && !self.is_idle(now) {
             self.refuse(now);
@@ -165,8 +166,8 @@ impl RangeLedger {
         self.stage == LedgerStage::Open && (has_end || self.has_sent_end)
     }
 
-    /// Whether to consult a quorum before finishing a range. Needed if the range could complete a download, because other members may have
-    /// sent unverified bytes.
+    /// Whether this member must ask a quorum before it finishes sending a range. It asks if the range could complete a client's download,
+    /// to learn whether other members have sent unverified bytes. `has_end` is true if the range includes the file's last byte.
     pub(crate) fn needs_quorum(&self, has_end: bool, now: Instant) -> bool {
         (has_end || self.is_restored && self.has_sent_end)
             && self.consulted_at.is_none_or(|then| now - then >= QUORUM_REPLY_LIFETIME)
@@ -183,8 +184,8 @@ impl RangeLedger {
         (self.stage == LedgerStage::Settled).then(|| sums.collect())
     }
 
-    /// Returns whether a range may finish without waiting for verification. If so, and `has_end` is true, records that the file's last byte
-    /// was sent.
+    /// Returns whether a range response may finish without waiting for verification. `has_end` is true if the range includes the file's
+    /// last byte. Admitting such a range records that the last byte was sent.
     pub(crate) fn admit(&mut self, has_end: bool) -> bool {
         let is_admitted = !self.is_refusing() && !self.must_await_verification(has_end);
         self.has_sent_end |= is_admitted && has_end;

@@ -19,7 +19,9 @@ pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 
 pub(crate) struct CheckProgress {
     /// The number of readers that are hashing the whole body as they send it.
     pub(crate) whole_readers: usize,
-    /// Covers the ranges that have ended since `whole_readers` was last zero.
+    /// The lowest non-zero start offset of the range requests that have finished since `whole_readers` was last zero. A client that reads
+    /// the whole body may stop there, because it has the rest from those ranges. Its response therefore waits for the digest check at this
+    /// offset.
     pub(crate) seam: RangeSeam,
     /// The number of digest checks requested so far.
     pub(crate) asked: u64,
@@ -47,7 +49,7 @@ pub(crate) enum CheckStage {
     Surveying,
     /// Waiting to poll the members again, because a slice was missing.
     Pausing,
-    /// All slices are stored, and the task waits in case another member verifies the body.
+    /// All slices are stored. The task waits before verifying the body, because another member may do that instead.
     Waiting,
     Verifying,
 }
@@ -58,7 +60,8 @@ impl CheckProgress {
         self.is_running && (self.has_unhashed_slice || self.stage != CheckStage::Surveying)
     }
 
-    /// Whether a reader of the whole body has yet to find the right checksums. It asks for a check when it ends.
+    /// Whether the digest check can be left to a reader that is hashing the whole body. True while such a reader is active and no verified
+    /// slice checksums are known. That reader requests a check when it ends.
     pub(crate) fn is_left_to_whole_reader(&self) -> bool {
         self.whole_readers > 0 && self.right_sums.is_none()
     }
