@@ -50,8 +50,8 @@ pub enum Operation {
 /// A request for a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectRequest {
-    /// The parsed key, or `None` if it cannot name a file. This is not a parse error, because clients request folder names as keys and
-    /// expect `NoSuchKey` from an existing bucket.
+    /// The parsed key, or `None` if the key is not a valid file name. Such a request still parses successfully. Clients request folder
+    /// names as keys, and expect the response `NoSuchKey` if the bucket exists.
     pub key: Option<ObjectKey>,
     /// Whether the request has `partNumber=1`. Every file has a single part, so the request is answered like `Range: bytes=0-`, except that
     /// an empty file gets a 200.
@@ -115,8 +115,9 @@ fn check_method(method: &Method) -> Result<(), S3Error> {
     Err(S3Error::new(code, "the buckets are read-only; add models with `straightway import`"))
 }
 
-/// Returns the S3 sub-resource in `query`, such as `acl`. This is `uploadId`, or any valueless parameter that is not an ordinary argument,
-/// so future sub-resources are detected too. Other unknown parameters, such as `x-id`, are ignored, as in S3.
+/// Returns the S3 sub-resource in `query`, such as `acl`. Apart from the ordinary arguments, every parameter without a value counts as a
+/// sub-resource, so future ones are detected too. `uploadId` counts even with a value. Other unknown parameters, such as `x-id`, are
+/// ignored, as in S3.
 fn sub_resource(query: &Query) -> Option<&str> {
     let is_argument = |name: &str| {
         ORDINARY_PARAMETERS.contains(&name)

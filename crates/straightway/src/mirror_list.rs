@@ -66,7 +66,8 @@ impl ListedMirror {
     }
 }
 
-/// Whether the route's clients require it at a fixed path and cannot add a prefix, as with a container registry's `/v2/`.
+/// Whether the route must be served at a fixed path, because its clients cannot add a path prefix. For example, a container registry must
+/// be at `/v2/`.
 pub(crate) fn needs_root(route: &RouteSettings) -> bool {
     route.mirror.as_ref().is_some_and(|mirror| mirror.preset.about().has_fixed_path)
 }

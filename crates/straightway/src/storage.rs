@@ -161,8 +161,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Recovers after the first disk has changed. The default data folder is next to the first disk, so the purges recorded in the old
-    /// folder are no longer known.
+    /// Recovers from a change of the data folder. By default, that folder is next to the first disk, so a different first disk means a new
+    /// folder. The new folder lacks the purges that the old folder recorded.
     ///
     /// Marks all cached responses as stale. If an old folder shows that a purge never reached the disk, also reports the missed purge to
     /// the response store.

@@ -79,7 +79,7 @@ impl StoredRepository {
         self.path_on_same_origin(key, key.target())
     }
 
-    /// Returns the mirror-relative path for `target`, which is a path on the same origin server as `key`.
+    /// Converts `target`, a path on an upstream server, into a path relative to the mirror. `key` identifies the upstream server.
     pub(super) fn path_on_same_origin(&self, key: &StoredKey, target: &str) -> String {
         let host = place_of(key.root(), key.base, key.is_elsewhere).host;
         host.map_or_else(|| target.to_owned(), |host| self.preset.path_on(&host, target))

@@ -47,8 +47,8 @@ pub(super) fn locate_file(routes: &Routes, file: &File) -> Option<KeepablePath> 
     })
 }
 
-/// Returns the key prefixes under which `file` was stored, according to the ledger. Parts that were never stored are omitted, so that they
-/// are not reported as lost.
+/// Returns the key prefixes under which the ledger says that `file` was stored. There are at most two: one for its digest and one for its
+/// URL. A prefix under which nothing was ever stored is omitted, so that it is not reported as lost.
 pub(super) fn stored_parts(file: &File) -> impl Iterator<Item = StoredStem<'_>> {
     let blob = file.blob.as_ref().filter(|_| file.stored.blob).map(|stem| StoredStem {
         file,

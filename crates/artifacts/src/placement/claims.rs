@@ -77,8 +77,8 @@ impl MemberClaims {
         self.member = Some(member);
     }
 
-    /// Records how many bytes under the key prefix `stem` the member must still protect, or `None` if its copies are surplus. Returns
-    /// whether the reservation has changed.
+    /// Records that `member` must still protect `bytes` bytes under the key prefix `stem` from eviction. Pass `None` if its copies are no
+    /// longer needed. Returns whether the member's space reservation has changed.
     pub(crate) fn set_needed_bytes(&mut self, stem: &str, member: u64, bytes: Option<u64>) -> bool {
         let share = self.placement.assigned_bytes(stem, member);
         let retained = bytes.filter(|_| bytes > share);

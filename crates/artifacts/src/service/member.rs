@@ -98,8 +98,8 @@ impl LocalMember {
         self.change_responses(index, &Purge::All, change).await;
     }
 
-    /// Returns whether this member may have cached, or may be fetching, a response for `key`. Also prevents in-flight responses for `key`
-    /// from being stored, because another member asks this only after finding the response outdated.
+    /// Returns whether this member may have cached, or may be fetching, a response for `key`. Another member asks this only when it has
+    /// found that response to be outdated. The call therefore also prevents in-flight responses for `key` from being stored.
     pub fn may_keep(&self, key: &str) -> bool {
         if let Some(proxy) = self.proxy() {
             // Record a purge even if no request is in flight. A request relayed to another member counts as in flight only once its

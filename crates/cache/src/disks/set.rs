@@ -321,7 +321,8 @@ impl DiskSlot {
         self.cache.info().capacity
     }
 
-    /// Returns the bytes reserved on this disk for the eviction-protected key prefix that covers `key`, or 0 if there is no such prefix.
+    /// Finds the eviction-protected key prefix that `key` falls under, and returns the bytes that this disk reserves for that prefix.
+    /// Returns 0 if there is no such prefix.
     pub(super) fn claim_for(&self, key: &str) -> u64 {
         let catalog = self.catalog();
         let Some(table) = catalog.keep_table() else {

@@ -14,8 +14,8 @@ use super::{name, plan};
 /// Maximum size in bytes of one in-memory set of names (keys and tag entries).
 const MAX_FRESH_BYTES: usize = 6 << 20;
 
-/// The lowest valid value of `KeyIndex::stored`, a counter of stores that starts at a random value no lower than this. A lower saved value
-/// comes from an older release, whose key index may be incomplete and must be rebuilt.
+/// The lowest valid value of `KeyIndex::stored`, the counter of stored objects. The counter starts at a random value at or above this
+/// minimum, so a lower saved value comes from an older release. That release's key index may be incomplete, and must be rebuilt.
 const MIN_STORED_COUNT: u64 = 1 << 62;
 
 /// A sorted index of the keys and tags of all objects, for listing and purging by prefix or tag.

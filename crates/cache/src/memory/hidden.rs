@@ -16,8 +16,8 @@ const BALLAST_BYTES: usize = 64 << 20;
 pub(super) const BALLAST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum useful size of frames (the RAM cache), in bytes. A smaller size is not worth the cost of probing for the memory limit.
 const MIN_USEFUL_BYTES: u64 = 16 << 20;
-/// The time in which the RAM cache's limit would grow from zero back to its peak. Sets the rate of recovery after a full cgroup has forced
-/// the limit down.
+/// Sets how fast the RAM cache's limit recovers after a full cgroup has forced it down. At this rate, growing from zero to the previous
+/// peak takes this many seconds.
 const REGROWTH_SECONDS: u64 = 256;
 const MIN_GROWTH_BYTES_PER_SECOND: u64 = 2 << 20;
 
@@ -67,8 +67,8 @@ impl HiddenLimit {
         self.cutback.is_some()
     }
 
-    /// Whether the RAM cache must not allocate, because the cgroup was found full within the last [`BALLAST_CHECK_INTERVAL`] or the cache's
-    /// limit has dropped to zero.
+    /// Whether the RAM cache must stop allocating. True for one [`BALLAST_CHECK_INTERVAL`] after the cgroup was found full, and while the
+    /// RAM cache's limit is zero.
     pub(super) fn is_full(&self) -> bool {
         self.cutback.is_some_and(|cutback| cutback.at.elapsed() < BALLAST_CHECK_INTERVAL)
             || self.ceiling() == 0
@@ -80,8 +80,8 @@ impl HiddenLimit {
         self.ballast.as_mut().is_some_and(|ballast| ballast.resident().ok() == Some(BALLAST_BYTES))
     }
 
-    /// Refills the ballast (reclaimable probe memory) if the kernel has reclaimed some of it, unless the cgroup is known to be full.
-    /// Returns the number of bytes that did not fit.
+    /// Refills the ballast (reclaimable probe memory), and returns the number of bytes that did not fit into the cgroup. Does nothing and
+    /// returns 0 if the ballast is intact, or if the cgroup is already known to be full.
     pub(super) fn restore_ballast(&mut self) -> u64 {
         if self.is_full() || self.has_ballast() {
             return 0;
@@ -93,8 +93,8 @@ impl HiddenLimit {
         if missing() == 0 { 0 } else { missing() }
     }
 
-    /// Lowers the RAM cache's limit, because `missing` bytes of the ballast (reclaimable probe memory) did not fit while the RAM cache used
-    /// `resident` bytes.
+    /// Lowers the RAM cache's limit after the cgroup was found full. `resident` is the RAM cache's size in bytes. `missing` is the number
+    /// of bytes of ballast (reclaimable probe memory) that did not fit into the cgroup.
     pub(super) fn cut_back(&mut self, resident: u64, missing: u64) {
         let cutback = Cutback::new(self.cutback, resident, missing, Instant::now());
         if self.cutback.replace(cutback).is_none() {

@@ -95,9 +95,9 @@ impl Disk {
         self.short_buffer(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
     }
 
-    /// Acquires an empty buffer for a long body of which `written` bytes are written and `left` remain, if known. Prefers RAM cache memory.
-    /// Returns `None` if that is unavailable and the rest is too short for a large buffer. Implements
-    /// [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
+    /// Acquires an empty buffer for writing a long body. `written` is the number of bytes written so far, and `left` is the number
+    /// remaining, if known. Tries the RAM cache's memory first. Otherwise takes a large pooled buffer if `left` would fill it, or else
+    /// returns `None`. Implements [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
     pub(crate) fn body_buffer(
         &self,
         written: u64,

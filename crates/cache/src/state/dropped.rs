@@ -4,15 +4,16 @@ use parking_lot::Mutex;
 /// Maximum number of removed index entries that are remembered until the commit thread journals their removal.
 const MAX_WAITING: usize = 4096;
 
-/// The hashes of unusable entries that readers removed from the in-memory index, queued so that the removals get journaled. Without a
-/// journal record, such an entry would reappear after a crash, even if its key had been stored again.
+/// A queue of index removals that still have to be journaled. A reader that finds an unusable entry removes it from the in-memory index and
+/// queues its hash here. Without a journal record, the entry would reappear after a crash, even if its key had been stored again.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedEntries(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     hashes: Vec<u64>,
-    /// Whether a hash was discarded because the list was full. From then until the cache is reopened, every key counts as possibly dropped.
+    /// Whether a hash was discarded because `hashes` was full. The list is then incomplete, so any key may have a removal that is not
+    /// journaled. The flag stays set until the cache is reopened.
     has_overflowed: bool,
 }
 

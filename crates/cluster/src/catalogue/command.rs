@@ -26,8 +26,9 @@ use crate::error::ClusterError;
 pub const HEADER_BYTES: usize = 8;
 const MAGIC: u8 = 0xC7;
 
-/// Marks the start of attached application data, directly after a command's header. Without an attachment, that offset holds a string or a
-/// member ID. The marker is neither valid UTF-8 nor a valid ID, so a user-supplied purge key cannot be mistaken for it.
+/// Marks the start of attached application data, directly after a command's header. In a command without an attachment, the header is
+/// followed by a member ID or a string, such as a user-supplied purge key. Neither can be mistaken for the marker, because the marker is
+/// invalid both as an ID and as UTF-8.
 const ATTACHMENT_MARKER: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;

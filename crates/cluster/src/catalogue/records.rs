@@ -47,7 +47,8 @@ pub struct Ticket {
     pub used_by: Option<RaftId>,
 }
 
-/// The range of a member's requests whose outcomes are remembered to detect duplicates.
+/// The catalogue detects duplicate requests by remembering their outcomes. This window says which of one member's requests are still
+/// remembered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(super) struct AnswerWindow {
     /// The member's boot counter when it sent the remembered requests. Requests from earlier boots are refused.

@@ -265,8 +265,8 @@ impl OutLane {
         }
     }
 
-    /// Moves queued messages into `batch`, up to about `bytes` in total. Takes only messages that may overtake a large message by being
-    /// sent between its chunks.
+    /// Moves queued messages into `batch`, up to about `bytes` in total, for sending between the chunks of a large message. Takes only
+    /// messages that are allowed to overtake the large message.
     pub(crate) fn drain_overtaking(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         self.waiting.lock().queue.drain_overtaking(batch, bytes);
     }

@@ -22,8 +22,9 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     fn purging_softly(&self, index: u64, scope: PurgeScope, value: &str) {
         self.purging(index, scope, value);
     }
-    /// Called with the data from [`crate::Cluster::append`] before its entry is applied. If the entry also has a purge, [`Self::purging`]
-    /// is not called. The same index may be delivered again after a crash. May block.
+    /// Called before a log entry from [`crate::Cluster::append`] is applied. `attachment` is the application data in that entry. If the
+    /// entry also contains a purge, this call replaces the call to [`Self::purging`]. The same `index` may be delivered again after a
+    /// crash. May block.
     #[doc(hidden)]
     fn attached(&self, index: u64, attachment: &[u8]) {
         let _ = (index, attachment);

@@ -29,19 +29,19 @@ pub struct File {
     /// The tags by which the file's cached responses can be purged.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub purge_tags: BTreeSet<Text>,
-    /// A number that reveals whether the cache key was removed and added again. It stays constant while any item or lease uses the key. The
-    /// ledger assigns it, so commands pass `None`.
+    /// A number that changes if the cache key is removed from the ledger and added again. It stays constant while any ledger entry (item or
+    /// lease) uses the key. The ledger assigns the number, so commands pass `None`.
     pub generation: Option<u32>,
 }
 
-/// How essential a file is to its artifact, in ascending order. An artifact loses its protection from eviction once all its files with the
-/// highest role have been purged.
+/// How essential a file is to its artifact, from least to most essential. Once all of an artifact's most essential files are purged, its
+/// remaining files lose their protection from eviction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FileRole {
     /// A metadata document, such as a listing or an index page.
     Document,
-    /// Other versions may have the file at the same path, as with the layers of images.
+    /// A file that several versions may share under the same path, such as a layer of a container image.
     #[default]
     Shared,
     /// The file's path is specific to this item.
@@ -52,7 +52,7 @@ pub enum FileRole {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileParts {
-    /// An entry under the file's key that only points to the body.
+    /// A *name* entry, which is stored under the file's key and only points to a separately stored body.
     #[serde(skip_serializing_if = "Not::not")]
     pub name: bool,
     /// A complete body stored under the file's key.

@@ -9,7 +9,8 @@ use super::file::File;
 use super::position::{ChangeId, Position};
 use crate::names::{Owner, Text};
 
-/// The unit that the ledger tracks: an artifact version or a group of kept paths, with its files and holds.
+/// One entry of the ledger: an artifact version, or a group of paths that are protected from eviction. It lists the files, and the *holds*
+/// that protect them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Item {
@@ -42,7 +43,7 @@ pub struct Record {
     number: u64,
     reason: RecordReason,
     is_own: bool,
-    /// The record's other repository names, duplicated here so that startup need not parse the JSON.
+    /// Other names of the artifact's repository. They are copied from `json`, so that startup need not parse it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Text>,
     json: Text,
@@ -62,11 +63,12 @@ pub struct Hold {
     pub end: HoldEnd,
 }
 
-/// When a hold expires. A later expiry compares as greater.
+/// The expiry of a hold (a protection from eviction). A later expiry compares as greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldEnd {
-    /// The hold has an expiry time. It stays in force past that time until an [`Expiry`](crate::Expiry) is applied.
+    /// The protection has an expiry time, but does not end by itself at that time. It ends when an [`Expiry`](crate::Expiry) is applied to
+    /// the ledger.
     At {
         /// The end of the hold, in milliseconds since the Unix epoch.
         time_ms: u64,
@@ -125,7 +127,8 @@ impl Item {
         !self.records.is_empty()
     }
 
-    /// Why the item is in the ledger. Later commands can only raise the reason, in the order `Kept < Chosen < Imported`.
+    /// Why this item is in the ledger: it was protected from eviction (`Kept`), partly prefetched (`Chosen`) or imported (`Imported`). A
+    /// later command can only change the reason to one that comes later in this list.
     pub fn reason(&self) -> RecordReason {
         self.records.values().map(|record| record.reason).max().unwrap_or(RecordReason::Kept)
     }
@@ -142,8 +145,9 @@ impl Item {
             .flat_map(|record| record.aliases.iter().map(|alias| (alias, record.number)))
     }
 
-    /// Whether the item should stay in the ledger. It stays while it has files and is protected from eviction, imported or partially
-    /// warmed. A model imported from a local folder stays even without files, so that its name is never requested upstream.
+    /// Whether this item should stay in the ledger. An item that is protected from eviction, was imported or was partly prefetched by
+    /// `warm` stays as long as it has files. A model imported from a local folder stays even without files, so that its name is never
+    /// requested upstream.
     pub(crate) fn should_retain(&self) -> bool {
         let is_wanted = self.is_held() || self.reason() != RecordReason::Kept;
         self.is_own() || is_wanted && !self.files.is_empty()
@@ -154,7 +158,7 @@ impl Item {
         !self.holds.is_empty()
     }
 
-    /// Whether `warm` fetched only a selection of the item's files, and no hold protects them from eviction.
+    /// Whether the `warm` command fetched only some of this version's files, and those files are unprotected from eviction.
     pub(crate) fn is_partial_and_unheld(&self) -> bool {
         !self.is_held() && self.reason() == RecordReason::Chosen
     }
@@ -201,8 +205,8 @@ impl Item {
         self.files.add(added.into_values(), change);
     }
 
-    /// Adds `record`, replacing the records for the same package index that existed at `as_of`. Records are not parsed and merged here,
-    /// because members on different releases would produce different JSON.
+    /// Adds `record`. It replaces each record that has the same package index and already existed at the ledger position `as_of`. The old
+    /// and new JSON are not merged here, because members on different releases would produce different results.
     pub(crate) fn add_record(&mut self, mut record: Record, as_of: &Position, change: ChangeId) {
         record.number = change.number;
         self.records.remove_known_to(as_of, |earlier| {
@@ -216,9 +220,9 @@ impl Item {
         self.records.add([record], change);
     }
 
-    /// Adds `holds` (protections from eviction). Each replaces the item's earlier holds with the same owner, or all earlier holds if its
-    /// owner is `Owner::Exact`. Also relabels the item's content as added by `change`, so that a merge with a concurrent removal does not
-    /// drop it.
+    /// Adds `holds` (protections from eviction). A new hold replaces the earlier holds of the same owner. A hold owned by `Owner::Exact`
+    /// replaces all earlier holds. The item's content is also marked as newly added by `change`, so that it survives a merge with a ledger
+    /// that removed it concurrently.
     pub(crate) fn set_holds(&mut self, mut holds: Vec<Hold>, change: ChangeId) {
         self.holds.remove(|earlier| {
             let replaces =
@@ -255,8 +259,8 @@ impl Item {
         self.files.add(files, change);
     }
 
-    /// Removes purged files, so that they are neither protected nor refetched. If this removes the last file with the item's highest
-    /// `FileRole`, the whole item loses its protection from eviction.
+    /// Removes purged files, so that they are neither protected nor refetched. `FileRole` ranks the files by how essential they are. If all
+    /// of this item's highest-ranked files are purged, the remaining files lose their protection from eviction too.
     pub(crate) fn drop_files(&mut self, is_purged: impl FnMut(&File) -> bool) {
         let highest_role = |files: &Facts<File>| files.values().map(|file| file.role).max();
         let earlier_role = highest_role(&self.files);
@@ -275,8 +279,8 @@ impl Item {
 }
 
 impl Record {
-    /// Serializes the record of an artifact. The ledger takes the tags of an artifact from [`Addition::tags`](crate::Addition::tags), and
-    /// not from its record.
+    /// Serializes the record of an artifact. The ledger ignores any tags in the record, so pass them in
+    /// [`Addition::tags`](crate::Addition::tags).
     pub fn new(artifact: &ArtifactRecord, reason: RecordReason) -> Self {
         Self {
             index: artifact.index.as_deref().map(Text::from),

@@ -12,8 +12,8 @@ use crate::presets::named;
 
 /// Maximum total size in bytes of a commit's recorded listing entries. This is enough for the Xet hashes of 50,000 files.
 const MAX_LIST_BYTES: usize = 4 << 20;
-/// The fields that need not be recorded from `siblings`, the file list in the hub's repository metadata, because the commit's file listing
-/// has the same information.
+/// The fields of `siblings` that are left out of the record. `siblings` is the file list in the hub's repository metadata. These fields are
+/// redundant, because the commit's own file listing has the same information.
 const DERIVED_FIELDS: [&str; 3] = ["blobId", "lfs", "size"];
 
 #[derive(Deserialize)]

@@ -32,8 +32,9 @@ use crate::upstream::{BodyReader, OriginBody, OriginError};
 
 /// Timeout for the request that is meant to replace a slow response. The slow response is not read in the meantime.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Minimum number of already delivered bytes that a new response must repeat before a download resumes from it. Applies only if its headers
-/// differ from the original response's and there is no `ETag` or `Last-Modified`, so only the content can identify the version.
+/// Minimum number of bytes to compare before an interrupted download resumes from a response with different headers. Without an `ETag` or
+/// `Last-Modified`, only the content can show that the version is the same. The new response must then match at least this many bytes that
+/// were already delivered.
 const MIN_COMPARED_BYTES: u64 = 1024;
 
 /// Streams a body, or a range of a body, from the origin.
@@ -61,8 +62,8 @@ pub(crate) struct OriginStream {
     sums: Option<Box<SumCheck>>,
     /// Whether the stream has switched to a new response whose bytes may be unverified.
     has_resumed: bool,
-    /// A hasher held in reserve while the sending member's checksums replace the digest check. If that transfer fails, this hasher verifies
-    /// the origin's response.
+    /// The hasher to use if a transfer from another member fails and the stream falls back to the origin. It is unused until then, because
+    /// the member's checksums verify the bytes.
     spare_hasher: Option<Box<Hasher>>,
     /// Signals that the current response is too slow and should be replaced by a new request.
     repeat: Option<StragglerSignal>,
@@ -178,8 +179,8 @@ impl OriginStream {
         }
     }
 
-    /// Requests the rest of a body that a client began to read from another source. With a `hasher`, the origin's body
-    /// is hashed from its start.
+    /// Creates a stream that fetches the rest of a body from the origin, after the client got the beginning from another source. If
+    /// `hasher` is given, the beginning is fetched too, so that the whole body can be hashed.
     pub(crate) async fn resume_from(
         fallback: OriginFallback,
         progress: BodyProgress,
@@ -333,8 +334,8 @@ impl OriginStream {
             .map_err(|new| if new.is_permanent() { new } else { error })
     }
 
-    /// Requests the same version of the body again, reads the new response up to the current offset, and then switches to it. `hasher`, if
-    /// given, hashes the body from its start and replaces the stream's hasher.
+    /// Resumes the download from a new response for the same version of the body. Bytes that were already delivered are not delivered
+    /// again. If `hasher` is given, the body is read from its start to feed `hasher`, which then replaces the stream's hasher.
     async fn resume(
         &mut self,
         hasher: Option<Box<Hasher>>,

@@ -37,8 +37,8 @@ impl HttpCache {
     }
 
     /// Whether `stale` stays cached when the origin sends an uncacheable response, such as a captive portal page. Only kept
-    /// (eviction-protected) content stays. Even that is removed if it is private to the client's credentials and the origin now forbids
-    /// caching (`is_forbidden`), because the client may have lost access.
+    /// (eviction-protected) content stays, with one exception. If the origin now forbids caching (`is_forbidden`), the client may have lost
+    /// access, so content that is private to its credentials is removed.
     pub(super) fn should_retain_stale(
         &self,
         request: &ProxyRequest,
@@ -128,8 +128,9 @@ impl HttpCache {
         stale.head.status().as_u16() < 400 && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Whether a file requested by branch name is also kept (protected from eviction) under its commit's URL. If so, the branch's stale
-    /// copy must not be served once the branch has dropped the file, because clients would mix files from two commits.
+    /// Whether a file that was requested by branch name is also kept (protected from eviction) under the URL of its commit. This matters
+    /// when a newer commit deletes the file from the branch. The branch's URL must then stop serving the stale copy, or clients would mix
+    /// files from two commits.
     fn is_kept_by_commit(&self, request: &ProxyRequest, head: &Stored) -> bool {
         let by_commit = || {
             let located = &request.mirrored.as_ref()?.located;

@@ -235,8 +235,8 @@ impl Responder<'_> {
         )
     }
 
-    /// Opens `range` of a body whose slices are spread across members. A hit is reported as a miss, because only each slice's owner knows
-    /// whether that slice was cached.
+    /// Opens `range` of a body whose slices are spread across members. This member cannot tell whether the other members had their slices
+    /// cached, so it changes a cache status of "hit" to "miss".
     async fn open_stripes(
         &mut self,
         stripes: StripeLayout,

@@ -23,8 +23,8 @@ impl RouteSettings {
 }
 
 impl Route {
-    /// Returns an error message if the `allow` or `deny` rules refuse `target`. `is_forwarded` means that the path goes to the origin
-    /// unchanged, so no part of it is interpreted as another host.
+    /// Returns an error message if the `allow` or `deny` rules refuse `target`. A mirror's path can normally name another upstream host.
+    /// Set `is_forwarded` if the path goes to the origin unchanged, so that no host is parsed from it.
     pub(crate) fn refusal(&self, target: &PathAndQuery, is_forwarded: bool) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
@@ -69,8 +69,8 @@ impl Route {
         all
     }
 
-    /// Returns an error response if the redirect target `url` is in a denied repository. `allow` is not checked, because it may list a
-    /// renamed repository's former name.
+    /// Returns an error response if the redirect target `url` is in a repository on the `deny` list. The `allow` list is not checked,
+    /// because a renamed repository redirects to its new name, and `allow` may have only the old name.
     pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;

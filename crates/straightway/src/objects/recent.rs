@@ -20,8 +20,8 @@ const WINDOW: Duration = Duration::from_secs(3);
 const MAX_KEYS: usize = 100_000;
 /// Number of striped locks that serialize writes to the same key. Large enough that few keys share a lock.
 const LOCK_SHARDS: usize = 4096;
-/// Maximum time that a write waits for an earlier write to the same key. The wait serves to detect two versions with the same
-/// `Last-Modified` second, and after this long their timestamps differ anyway.
+/// Maximum time that a write waits for an earlier write to the same key. Writes are serialized to detect two versions with the same
+/// `Last-Modified` second. After this timeout, the two timestamps are certain to differ, so there is no need to wait longer.
 const KEY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tracks recently written keys, to detect two versions of an object with the same `Last-Modified` second.

@@ -22,7 +22,8 @@ pub(crate) struct RecentTroubles(Mutex<[Followed; 3]>);
 
 #[derive(Debug, Default)]
 struct Followed {
-    /// The counter's value after the last error-free period of length [`RECENT_WINDOW`]. The number of recent errors is `latest - quiet`.
+    /// The baseline for counting recent errors, whose number is `latest - quiet`. It is set to the counter's value whenever no error has
+    /// occurred for [`RECENT_WINDOW`].
     quiet: u64,
     latest: u64,
     /// The node's uptime when the counter last grew.

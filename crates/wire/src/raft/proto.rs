@@ -299,8 +299,8 @@ impl<'a> ProtoReader<'a> {
         Ok(ProtoReader { rest: inside, after: self.after + rest.len() })
     }
 
-    /// Skips an unknown protobuf field. `known` is the highest field number in the message's schema. A number up to `known` is an error,
-    /// because a known field gets here only if it has the wrong wire type.
+    /// Skips an unknown protobuf field. `known` is the highest field number in the message's schema. Fails if the field number in `tag` is
+    /// at most `known`, because that means a known field has the wrong wire type.
     #[cold]
     pub(super) fn skip(&mut self, tag: u32, known: u32) -> Result<(), ProtoError> {
         match tag >> 3 {

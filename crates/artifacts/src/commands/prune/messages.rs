@@ -66,7 +66,8 @@ pub enum PruneReason {
     Lock,
     /// A remaining adapter model uses the version as its base.
     Needed,
-    /// The configuration of a remaining adapter model is unreadable, so the adapter may need this version.
+    /// The version is retained because a remaining adapter model may use it as its base. The adapter's configuration is unreadable, so its
+    /// base is unknown.
     UnknownNeeds,
     /// The version is protected from eviction, but the ledger does not say on whose behalf. It is retained in case a lock file needs it.
     UnknownHold,
@@ -85,7 +86,7 @@ pub enum PruneReason {
     Arrived,
     /// Pulls were not tracked for the whole `unused_for_ms` period, so the version may have been used.
     UnknownPulls,
-    /// The package's index page is unreadable, so a tag may point to the version.
+    /// The version is retained because a tag may point to it. The tags are unknown, because the package's index page is unreadable.
     UnknownTags,
     /// The version is retained because an unreachable member may be the only one to know of a tag or a recent pull.
     MemberAway,

@@ -279,8 +279,9 @@ impl PassBatch<'_> {
             .map(|()| true)
     }
 
-    /// Releases this member's surplus slices under the key prefix `stem`, if their assigned members have them on disk. Returns the number
-    /// of bytes that this member must still protect, or `None` if its copies may be evicted.
+    /// Releases this member's surplus slices under the key prefix `stem`. A slice is surplus if it is assigned only to other members, and
+    /// is released once they have it on disk. Returns the number of bytes that this member must still protect from eviction, or `None` if
+    /// all its copies may be evicted.
     async fn release_surplus(
         &self,
         stem: &str,

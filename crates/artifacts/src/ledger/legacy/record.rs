@@ -83,8 +83,8 @@ pub(super) struct KeptPath {
     /// The purge tags of the path's responses. They let a tag purge find the path even while its disk or member is unreachable.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) tags: BTreeSet<String>,
-    /// Whether a purge by tag may have covered this path unnoticed. Set if such a purge runs while the path has no `generation`, because a
-    /// path that old may not list all its `tags`.
+    /// Whether a purge by tag may have matched this path without being detected. An old entry without a `generation` may have an incomplete
+    /// `tags` list. Any purge by tag therefore sets this flag on such an entry.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_met_tag_purge: bool,
 }
@@ -177,8 +177,8 @@ impl KeptPath {
 }
 
 impl PurgedStems {
-    /// Adds a purge to the set. For a tag purge, the caller should also add the keys that carry the tag, because a keep record may not list
-    /// the tag yet.
+    /// Adds a purge to the set. For a purge by tag, the caller should also add a purge for each key with that tag. The tag alone could miss
+    /// a kept path, because the path's record may not list the tag yet.
     pub(super) fn add(&mut self, what: &Purge) {
         let key = match what {
             Purge::Key(key) => key,

@@ -21,9 +21,9 @@ impl OriginFetch {
         }
     }
 
-    /// Removes the stale response if the origin has superseded it with a response that is not being stored. Kept (eviction-protected)
-    /// content survives a non-error response, unless the client may have lost access. `is_forbidden` is true if a caching rule forbids
-    /// storing the new response.
+    /// Removes the stale response when the origin has sent a newer response that will not be stored. `status` is the new response's status,
+    /// and `is_forbidden` is true if a caching rule forbids storing it. Kept (eviction-protected) content is removed only if `status` is an
+    /// error or the client may have lost access.
     pub(super) async fn remove_stale(&mut self, status: StatusCode, is_forbidden: bool) {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
         let stays = |stale: &CachedResponse| {

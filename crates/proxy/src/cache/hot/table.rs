@@ -5,8 +5,8 @@ const WAYS: usize = 8;
 /// The table has about one slot for this many bytes of its memory limit. A typical value is several times larger, so the table usually runs
 /// out of bytes before it runs out of slots.
 const BYTES_FOR_SLOT: usize = 1024;
-/// A full table accepts only one in this many insertions. A popular value is offered often, so it soon gets in. A scan of values that are
-/// used only once mostly avoids the cost of building them.
+/// A full table accepts only one in this many insertions. A popular value is offered often, so it soon gets in. Most values that are used
+/// only once are rejected, which saves the cost of building them.
 const ADMIT_EVERY: usize = 8;
 
 /// A set-associative cache with a byte limit. The hash need not be keyed, because colliding values only evict each other.
@@ -44,8 +44,8 @@ impl<T> HotTable<T> {
         Some(&mut slot.value)
     }
 
-    /// Removes the value that matches `hash` and `fits`, and inserts `make()`, whose size is `bytes`. A full table skips most insertions
-    /// (see [`ADMIT_EVERY`]).
+    /// Inserts the value built by `make`, whose size is `bytes`. First removes any old value that has this `hash` and satisfies the
+    /// predicate `fits`. A full table skips most insertions (see [`ADMIT_EVERY`]).
     pub(crate) fn replace(
         &mut self,
         hash: u64,

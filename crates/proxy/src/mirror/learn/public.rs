@@ -18,8 +18,8 @@ use crate::reason::served::Served;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
 impl Lesson {
-    /// Returns whether the resource is public, and if so caches it for anonymous clients. A refusal is remembered for the whole repository,
-    /// so a private repository costs one refused request per `ttl`.
+    /// Returns whether the resource can be fetched without credentials. If so, also caches it for anonymous clients. If the service refuses
+    /// the anonymous request, the whole repository counts as private for `ttl`, and is not probed again in that time.
     pub(super) async fn is_public(&self) -> bool {
         let lessons = &self.mirrors.lessons;
         let form = self.mirrored.form();

@@ -19,7 +19,7 @@ const MAX_RESTART_MS: u64 = 2 * 3_600_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullCoverage {
-    /// The start and end of each period in which the node ran with a steady clock, the oldest first.
+    /// The node's uptime periods as `(start, end)`, oldest first. A jump of the wall clock starts a new period.
     runs: VecDeque<(u64, u64)>,
     /// Whether `runs` goes back to the node's very first start, so that no earlier pulls can be missing.
     pub(super) has_first_run: bool,
@@ -32,8 +32,8 @@ pub struct PullCoverage {
 }
 
 impl PullCoverage {
-    /// Returns the start of the last `length_ms` of uptime, so that any pull with an earlier timestamp is at least that old. If the clock
-    /// has jumped, this is the lowest clock reading in that period.
+    /// Goes back through `length_ms` of the node's uptime, and returns the timestamp reached. A pull with an earlier timestamp is at least
+    /// `length_ms` old. If the wall clock jumped during that period, returns the period's lowest clock reading.
     ///
     /// Returns `None` if pulls since then may be missing from the statistics. `members` holds the current cluster members' IDs.
     pub fn cutoff_ms(&self, length_ms: u64, members: &[u64]) -> Option<u64> {
