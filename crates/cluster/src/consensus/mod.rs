@@ -28,6 +28,8 @@ pub use reads::ReadToken;
 pub const ELECTION_TICKS: usize = 10;
 /// Ticks between two heartbeats.
 pub const HEARTBEAT_TICKS: usize = 2;
+/// Maximum number of ticks between two heartbeats of an idle leader, which sends them by [`Core::send_heartbeats`].
+const IDLE_HEARTBEAT_TICKS: usize = 3;
 /// Number of ticks after which the leader repeats a snapshot offer to a follower. A follower that is already fetching the snapshot ignores
 /// the repeat.
 const SNAPSHOT_RETRY_TICKS: usize = 100;
@@ -249,15 +251,21 @@ impl Core {
         self.offer_snapshots_again();
     }
 
-    /// Returns how many of the next ticks cannot start an election or send a message. The caller may postpone these ticks and deliver them
-    /// later. The count is capped at this member's heartbeat interval, so that the election timer advances only slightly when the caller
-    /// catches up after a process pause.
+    /// Queues heartbeats between ticks. Does nothing unless this member leads.
+    pub(crate) fn send_heartbeats(&mut self) {
+        self.raw.ping();
+    }
+
+    /// Returns how many ticks the caller may postpone and deliver later, because they cannot start an election. The result is at most this
+    /// member's heartbeat interval, so that catching up after a process pause advances the election timer only slightly.
     pub(crate) fn deferrable_ticks(&self) -> u32 {
         let raft = &self.raw.raft;
-        let ticks = if raft.state != StateRole::Follower || raft.leader_id == 0 {
+        let ticks = if self.is_leader() {
+            IDLE_HEARTBEAT_TICKS
+        } else if raft.state != StateRole::Follower || raft.leader_id == 0 {
             0
         } else if raft.promotable() {
-            HEARTBEAT_TICKS.min(ELECTION_TICKS.saturating_sub(raft.election_elapsed + 1))
+            IDLE_HEARTBEAT_TICKS.min(ELECTION_TICKS.saturating_sub(raft.election_elapsed + 1))
         } else {
             ELECTION_TICKS
         };

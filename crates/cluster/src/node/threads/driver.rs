@@ -118,7 +118,7 @@ impl Driver {
     pub(crate) fn run(mut self) -> Result<(), ClusterError> {
         let mut ticks = TickSchedule::new(Instant::now());
         loop {
-            let wake_up = ticks.defer(self.deferrable_ticks());
+            let wake_up = self.plan_wake_up(&mut ticks);
             let mut wait = wake_up.saturating_duration_since(Instant::now());
             if !self.inbox.peers.may_sleep() {
                 wait = Duration::ZERO;

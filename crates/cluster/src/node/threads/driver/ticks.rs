@@ -1,8 +1,17 @@
 //! Schedules Raft's ticks. An idle follower sleeps through ticks that would only advance a counter, and runs them when it wakes up.
-use std::time::Instant;
+//!
+//! A leader also sends heartbeats in step with the [other timers](crate::timer). While it is idle, it counts its ticks only then, so the
+//! heartbeats of those ticks merge with them. Ticks are not aligned, because members that tick together would split their votes more often.
+use std::time::{Duration, Instant};
 
 use super::{Driver, TICK};
 use crate::error::ClusterError;
+use crate::timer::{rest_of_period, steady_time};
+
+/// The interval between the heartbeats of an idle leader.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// Heartbeats follow the other timers by this time, so that they confirm the lease requests that those have just sent.
+const HEARTBEAT_DELAY: Duration = Duration::from_millis(5);
 
 /// When the next ticks are due.
 #[derive(Debug)]
@@ -10,17 +19,23 @@ pub(super) struct TickSchedule {
     next: Instant,
     /// Number of upcoming ticks that the thread sleeps through. They are run late, when the thread next wakes up.
     deferred: u32,
+    next_heartbeat: Instant,
 }
 
 impl TickSchedule {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: now + TICK, deferred: 0 }
+        Self { next: now + TICK, deferred: 0, next_heartbeat: now }
     }
 
     /// Lets the thread sleep through the next `ticks`. Returns when it must wake up.
     pub(super) fn defer(&mut self, ticks: u32) -> Instant {
         self.deferred = ticks;
-        self.next + TICK * ticks
+        self.wake_up()
+    }
+
+    /// The time of the first tick that is not deferred.
+    fn wake_up(&self) -> Instant {
+        self.next + TICK * self.deferred
     }
 
     /// Consumes one tick that the thread has slept through. Returns `false` if no such tick is due at `now`.
@@ -29,6 +44,16 @@ impl TickSchedule {
         if is_due {
             self.deferred -= 1;
             self.next += TICK;
+        }
+        is_due
+    }
+
+    /// Returns whether heartbeats are due at `now`. If so, also schedules the following ones.
+    fn take_heartbeat(&mut self, now: Instant) -> bool {
+        let is_due = now >= self.next_heartbeat;
+        if is_due {
+            let time = steady_time(now.into()).saturating_sub(HEARTBEAT_DELAY);
+            self.next_heartbeat = now + rest_of_period(time, HEARTBEAT_INTERVAL);
         }
         is_due
     }
@@ -45,10 +70,18 @@ impl TickSchedule {
 }
 
 impl Driver {
-    /// Returns the number of Raft ticks that the idle thread may sleep through. It is zero while a snapshot is being fetched, and until the
-    /// whole log is applied and the resulting state is published to other threads.
+    /// Defers as many ticks as possible. Returns when the thread must wake up.
+    pub(super) fn plan_wake_up(&self, ticks: &mut TickSchedule) -> Instant {
+        let next_tick = ticks.defer(self.deferrable_ticks());
+        if self.core.is_leader() { next_tick.min(ticks.next_heartbeat) } else { next_tick }
+    }
+
+    /// Returns the number of Raft ticks that the idle thread may sleep through. It is zero while a snapshot is being fetched or a purge
+    /// waits for leases, and until the whole log is applied and the resulting state is published to other threads.
     pub(super) fn deferrable_ticks(&self) -> u32 {
-        let is_idle = self.state.published == self.core.last_index() && !self.state.fetching;
+        let is_idle = self.state.published == self.core.last_index()
+            && !self.state.fetching
+            && self.state.releases.is_empty();
         if is_idle { self.core.deferrable_ticks() } else { 0 }
     }
 
@@ -58,6 +91,13 @@ impl Driver {
         ticks: &mut TickSchedule,
         now: Instant,
     ) -> Result<(), ClusterError> {
+        let is_heartbeat_due = self.core.is_leader() && ticks.take_heartbeat(now);
+        let is_idle_leader = self.core.is_leader() && ticks.deferred > 0;
+        if is_idle_leader && !is_heartbeat_due && now < ticks.wake_up() {
+            self.handle_peer_inputs()?;
+            // A check of the quorum marks all members as inactive, so their answers are published without waiting for a tick.
+            return self.housekeeping();
+        }
         let mut has_ticked = false;
         // Run the deferred ticks before handling messages. If they ran after a heartbeat, Raft would count them as time without a
         // heartbeat.
@@ -69,6 +109,9 @@ impl Driver {
         if ticks.take(now) {
             self.core.tick();
             has_ticked = true;
+        }
+        if is_heartbeat_due {
+            self.core.send_heartbeats();
         }
         if has_ticked { self.housekeeping() } else { Ok(()) }
     }

@@ -187,7 +187,7 @@ fn entries_wait_while_too_much_is_to_be_applied_and_heartbeats_do_not() {
 
 #[test]
 fn only_heartbeats_wake_an_idle_follower_until_an_entry_arrives() {
-    for (voters, learners, ticks_apart) in [(vec![1, 2, 3], vec![], 2), (vec![2], vec![1], 10)] {
+    for (voters, learners, ticks_apart) in [(vec![1, 2, 3], vec![], 3), (vec![2], vec![1], 10)] {
         let mut place = place_among(ConfState { voters, learners, ..ConfState::default() });
         let mut now = Instant::now();
         let mut ticks = TickSchedule::new(now);
@@ -212,9 +212,7 @@ fn deferred_ticks_do_not_move_an_election() {
     ticks.defer(place.driver.deferrable_ticks());
     let last_heard = start + TICK * 3;
     place.hear_leader(&mut ticks, last_heard);
-    for (silence, role) in
-        [(3, Role::Follower), (6, Role::Follower), (9, Role::Follower), (10, Role::Candidate)]
-    {
+    for (silence, role) in [(4, Role::Follower), (8, Role::Follower), (10, Role::Candidate)] {
         let wake_up = ticks.defer(place.driver.deferrable_ticks());
         assert_eq!(wake_up, last_heard + TICK * silence);
         place.wake_at(&mut ticks, wake_up);
@@ -233,4 +231,59 @@ fn a_pause_of_an_idle_follower_starts_no_election() {
         place.wake_at(&mut ticks, start + TICK * 100);
     }
     assert_eq!(place.driver.core.leadership().role, Role::Follower);
+}
+
+/// A leader whose log is committed and applied, and the time of its last wake-up.
+fn idle_leader() -> (Place, TickSchedule, Instant) {
+    let mut place = place();
+    let mut now = Instant::now();
+    let mut ticks = TickSchedule::new(now);
+    place.driver.core.campaign();
+    place.wake_at(&mut ticks, now);
+    for vote in [MessageType::MsgRequestPreVoteResponse, MessageType::MsgRequestVoteResponse] {
+        place.arrive(vote, Lane::Control, |_| {});
+        place.wake_at(&mut ticks, now);
+    }
+    place.arrive(MessageType::MsgAppendResponse, Lane::Append, |message| message.index = 2);
+    place.wake_at(&mut ticks, now);
+    assert_eq!(place.driver.core.commit_index(), 2);
+    place.driver.marks.applied.store(2, Ordering::Release);
+    for _ in 0..4 {
+        now = place.driver.plan_wake_up(&mut ticks);
+        place.wake_at(&mut ticks, now);
+    }
+    place.posted.take();
+    (place, ticks, now)
+}
+
+#[test]
+fn an_idle_leader_wakes_and_sends_heartbeats_four_times_a_second() {
+    let (mut place, mut ticks, mut now) = idle_leader();
+    for _ in 0..20 {
+        // Two ticks are due when this answer wakes the thread.
+        place.arrive(MessageType::MsgHeartbeatResponse, Lane::Control, |_| {});
+        place.driver.plan_wake_up(&mut ticks);
+        place.wake_at(&mut ticks, now + TICK * 2);
+        assert_eq!(place.posted.take(), []);
+        assert!(place.driver.progress.detail().members.contains(&(2, 2, true)));
+
+        now += Duration::from_millis(250);
+        assert_eq!(place.driver.plan_wake_up(&mut ticks), now);
+        place.wake_at(&mut ticks, now);
+        let mut sent = place.posted.take();
+        sent.sort_by_key(|(_, to, _)| *to);
+        assert_eq!(sent, [(MessageType::MsgHeartbeat, 2, 0), (MessageType::MsgHeartbeat, 3, 0)]);
+    }
+}
+
+#[test]
+fn an_idle_leader_without_answers_steps_down_within_two_election_timeouts() {
+    let (mut place, mut ticks, last_heard) = idle_leader();
+    place.arrive(MessageType::MsgHeartbeatResponse, Lane::Control, |_| {});
+    place.turn();
+    while place.driver.core.is_leader() {
+        let now = place.driver.plan_wake_up(&mut ticks);
+        assert!(now <= last_heard + TICK * 20);
+        place.wake_at(&mut ticks, now);
+    }
 }
