@@ -109,7 +109,7 @@ impl HottestUrls {
         }
     }
 
-    /// Advances the sliding window and adjusts the sampling probability. The network thread calls this several times a second.
+    /// Advances the sliding window and adjusts the sampling probability. The network thread calls this at each sweep.
     pub(crate) fn tick(&self, now_ms: u64) {
         let began_ms = self.period_ms.load(Ordering::Relaxed);
         if now_ms < began_ms + SAMPLING_PERIOD_MS {

@@ -4,6 +4,7 @@
 //! module handles TCP, TLS and hyper, and leaves the meaning of requests to [`crate::http`].
 mod ack;
 mod backlog;
+mod clock;
 mod connection;
 mod cork;
 pub(crate) mod drain;
@@ -25,13 +26,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use straightway_cache::DiskWatch;
+use straightway_cluster::timer::next_check;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::timeout_at;
 use tokio_rustls::TlsAcceptor;
 
 use self::listen::DataListener;
 use self::worker::{AcceptedConnection, NetworkThread, StopCommand};
 use crate::state::NodeState;
+
+/// The interval at which the disk watch needs a tick, to notice a stall while no request waits.
+const DISK_TICK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The running server for client traffic: the accept loops and the network threads.
 #[derive(Debug)]
@@ -61,13 +68,14 @@ impl DataServer {
         for listener in listeners {
             tasks.spawn(listen::accept(listener, queues.clone(), node.clone(), stopped.clone()));
         }
+        tokio::spawn(tick_disk_watch(node.storage.disk_watch().clone(), stopped.clone()));
         tasks.spawn(sweep_deliveries(node.clone(), stopped));
         Ok(Self { node: node.clone(), stop, tasks, workers })
     }
 
     /// Returns each network thread's clock, for the watchdog. A clock that has not advanced between two calls indicates a hung thread.
     pub(crate) fn thread_clocks(&self) -> Vec<u64> {
-        self.workers.iter().map(NetworkThread::clock_ms).collect()
+        self.workers.iter().map(NetworkThread::probe_clock_ms).collect()
     }
 
     /// Stops accepting, waits up to the drain timeout for running requests, then closes the remaining connections. Meanwhile, an idle
@@ -91,6 +99,13 @@ impl DataServer {
             let _ = self.stop.send(StopCommand::Now);
             finished.await;
         }
+    }
+}
+
+/// Runs until the sender of `stop` is dropped, because a disk can also stall while the server drains.
+async fn tick_disk_watch(disk_watch: DiskWatch, mut stop: watch::Receiver<StopCommand>) {
+    while !matches!(timeout_at(next_check(DISK_TICK_INTERVAL), stop.changed()).await, Ok(Err(_))) {
+        disk_watch.tick();
     }
 }
 

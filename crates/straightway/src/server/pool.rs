@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
 
+use super::clock::ThreadClock;
 use crate::counters::bump;
 use crate::http::exchange::Exchange;
 use crate::state::NodeState;
@@ -18,7 +19,7 @@ pub(super) struct WorkerConnections {
     pub(super) node: Arc<NodeState>,
     pub(super) tls: Option<TlsAcceptor>,
     pub(super) http: Builder,
-    pub(super) clock_ms: Arc<AtomicU64>,
+    pub(super) clock: Arc<ThreadClock>,
     pub(super) open: Mutex<HashMap<u64, Arc<Exchange>>>,
     /// The number of connections that began as HTTP/1 and currently hold buffers. Idle (parked) connections hold none.
     pub(super) unparked: AtomicUsize,
@@ -32,14 +33,14 @@ impl WorkerConnections {
         node: Arc<NodeState>,
         tls: Option<TlsAcceptor>,
         http: Builder,
-        clock_ms: Arc<AtomicU64>,
+        clock: Arc<ThreadClock>,
     ) -> Self {
         Self {
             index,
             node,
             tls,
             http,
-            clock_ms,
+            clock,
             open: Mutex::new(HashMap::new()),
             unparked: AtomicUsize::new(0),
             next_id: AtomicU64::new(0),

@@ -2,9 +2,9 @@
 use std::io;
 use std::net::TcpStream as StdTcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::runtime;
@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::clock::{SweepOutcome, ThreadClock};
 use super::pool::{ConnectionRegistration, WorkerConnections};
 use super::socket::ClientSocket;
 use super::transport::MAX_ENCRYPTED_BYTES;
@@ -36,7 +37,7 @@ pub(super) struct AcceptedConnection {
 #[derive(Debug)]
 pub(crate) struct NetworkThread {
     pub(super) queue: mpsc::Sender<AcceptedConnection>,
-    clock_ms: Arc<AtomicU64>,
+    clock: Arc<ThreadClock>,
     done: Option<oneshot::Receiver<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -57,27 +58,33 @@ impl NetworkThread {
         node.first_thread.get_or_init(|| runtime.handle().clone());
         let (queue, incoming) = mpsc::channel(QUEUED_CONNECTIONS);
         let (finished, done) = oneshot::channel();
-        // The clock starts at 1, because a stored timestamp of 0 means "never".
-        let clock_ms = Arc::new(AtomicU64::new(1));
-        let clock = clock_ms.clone();
+        let clock = Arc::new(ThreadClock::new());
+        let thread_clock = clock.clone();
         let thread = std::thread::Builder::new().name(format!("net-{index}")).spawn(move || {
             if let Err(error) = straightway_cache::run_promptly() {
                 tracing::debug!(%error, "a network thread has no shorter time slice");
             }
-            let pool =
-                Arc::new(WorkerConnections::new(index, node, tls, connection::builder(), clock));
+            let pool = Arc::new(WorkerConnections::new(
+                index,
+                node,
+                tls,
+                connection::builder(),
+                thread_clock,
+            ));
             runtime.block_on(run(pool, incoming, stop));
             // Drop the runtime before reporting that the thread has finished, so that its remaining tasks release their sockets and cache
             // pins.
             drop(runtime);
             let _ = finished.send(());
         })?;
-        Ok(Self { queue, clock_ms, done: Some(done), thread: Some(thread) })
+        Ok(Self { queue, clock, done: Some(done), thread: Some(thread) })
     }
 
-    /// The thread's coarse clock: milliseconds since its event loop started, as of the last periodic update.
-    pub(super) fn clock_ms(&self) -> u64 {
-        self.clock_ms.load(Ordering::Relaxed)
+    /// Reads the thread's coarse clock, and makes the thread advance it soon, even if it is idle.
+    pub(super) fn probe_clock_ms(&self) -> u64 {
+        let now_ms = self.clock.now_ms.load(Ordering::Relaxed);
+        self.clock.resume();
+        now_ms
     }
 
     /// Waits for the thread to end.
@@ -107,7 +114,7 @@ async fn run(
     mut incoming: mpsc::Receiver<AcceptedConnection>,
     mut stop: watch::Receiver<StopCommand>,
 ) {
-    let sweep = tokio::spawn(sweep(pool.clone()));
+    let sweep = tokio::spawn(sweep_periodically(pool.clone()));
     loop {
         tokio::select! {
             accepted = incoming.recv() => match accepted {
@@ -148,25 +155,23 @@ async fn run(
     sweep.abort();
 }
 
-/// Periodically updates the worker's clock and checks every connection for timeouts. Runs several times within the shortest timeout.
-async fn sweep(pool: Arc<WorkerConnections>) {
-    let started = Instant::now();
-    loop {
-        pool.node.storage.disk_watch().tick();
-        // Read the limits on every iteration, because a configuration reload may change them.
-        let limits = pool.node.limits();
-        let shortest = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
-        let period = (shortest / 8).clamp(Duration::from_millis(5), Duration::from_millis(250));
-        let period_ms = u64::try_from(period.as_millis()).unwrap_or(250);
-        let now_ms =
-            u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1);
-        pool.clock_ms.store(now_ms, Ordering::Relaxed);
-        pool.node.thread_counters(pool.index).top.tick(now_ms);
-        for exchange in pool.open.lock().values() {
-            exchange.check_timeouts(now_ms, period_ms);
-        }
-        tokio::time::sleep_until(straightway_cluster::timer::next_check(period)).await;
+async fn sweep_periodically(pool: Arc<WorkerConnections>) {
+    pool.clock.run(|now_ms| sweep(&pool, now_ms)).await;
+}
+
+/// Checks every connection for timeouts. Runs several times within the shortest timeout.
+fn sweep(pool: &WorkerConnections, now_ms: u64) -> SweepOutcome {
+    // Read the limits on every sweep, because a configuration reload may change them.
+    let limits = pool.node.limits();
+    let shortest = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
+    let period = (shortest / 8).clamp(Duration::from_millis(5), Duration::from_millis(250));
+    let period_ms = u64::try_from(period.as_millis()).unwrap_or(250);
+    pool.node.thread_counters(pool.index).top.tick(now_ms);
+    let open = pool.open.lock();
+    for exchange in open.values() {
+        exchange.check_timeouts(now_ms, period_ms);
     }
+    SweepOutcome { has_connections: !open.is_empty(), period }
 }
 
 fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
@@ -183,9 +188,13 @@ fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
         tracing::debug!(%error, "a connection went away at once");
         return;
     }
+    // The clock of an idle thread is seconds behind, which would count against this connection's timeouts.
+    let now_ms = pool.clock.advance();
+    pool.node.thread_counters(pool.index).top.tick(now_ms);
+    pool.clock.resume();
     let peer = stream.peer_addr().ok();
     let exchange =
-        Exchange::new(pool.node.clone(), pool.index, pool.clock_ms.clone(), is_encrypted, peer);
+        Exchange::new(pool.node.clone(), pool.index, pool.clock.now_ms.clone(), is_encrypted, peer);
     let exchange = Arc::new(exchange.with_s3(is_s3));
     let registration =
         ConnectionRegistration::for_connection(pool.clone(), exchange.clone(), permit);
