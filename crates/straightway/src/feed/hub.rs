@@ -106,12 +106,18 @@ impl FeedHub {
     /// Runs until the feed is stopped and its subscribers are gone.
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(1024);
+        // Whether a sweep has run since the last wake-up and found no subscriber. A new subscriber and the stop both wake the thread.
+        let mut is_idle = false;
         loop {
-            if let Err(error) = self.poll.poll(&mut events, Some(self.poll_timeout()))
+            let timeout = if is_idle { None } else { Some(self.poll_timeout()) };
+            if let Err(error) = self.poll.poll(&mut events, timeout)
                 && error.kind() != io::ErrorKind::Interrupted
             {
                 tracing::error!(%error, "polling the feed's sockets failed; the feed stops");
                 return;
+            }
+            if std::mem::take(&mut is_idle) {
+                self.next_sweep = Instant::now() + SWEEP_INTERVAL;
             }
             for event in &events {
                 let Token(index) = event.token();
@@ -137,6 +143,7 @@ impl FeedHub {
             let now = Instant::now();
             if now >= self.next_sweep {
                 self.next_sweep = now + SWEEP_INTERVAL;
+                is_idle = self.is_empty();
                 self.sweep();
             }
             if self.is_drained(now) {
