@@ -155,7 +155,7 @@ impl Artifacts {
                     }
                 }
             }
-            sleep(CHORE_CHECK_INTERVAL).await;
+            sleep_until(next_check(CHORE_CHECK_INTERVAL)).await;
         }
     }
 
@@ -164,7 +164,7 @@ impl Artifacts {
         loop {
             while !self.keeps.should_run_chore(CHORE_KEY) || !self.ledger.are_peers_current().await
             {
-                sleep(CHORE_CHECK_INTERVAL).await;
+                sleep_until(next_check(CHORE_CHECK_INTERVAL)).await;
             }
             self.record_keeps().await.unwrap_or_else(note);
             self.ledger.drop_legacy_keeps().await.unwrap_or_else(note);

@@ -8,8 +8,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use straightway_cluster::timer::next_check;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
+use tokio::time::sleep_until;
 
 use super::checks::check_exposure;
 use crate::auth::TokenChange;
@@ -131,7 +133,7 @@ impl Reloader {
                     // Ignore a failed send, because the requester may have stopped waiting.
                     let _ = answer.send(outcome);
                 }
-                () = tokio::time::sleep(CERT_CHECK_INTERVAL) => self.reload_cert_if_changed().await,
+                () = sleep_until(next_check(CERT_CHECK_INTERVAL)) => self.reload_cert_if_changed().await,
             }
         }
     }
