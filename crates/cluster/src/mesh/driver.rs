@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use straightway_packet::PacketError;
 use straightway_packet::batch::{BatchReceiver, BatchSender, Offload, ReceiveOptions, SendOptions};
-use tokio::io::Interest;
+use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -199,13 +199,15 @@ pub fn start(
     let ready = socket.try_clone().map_err(|error| socket_error(&error))?;
     let (pump, event_receiver) = Pump::new(Arc::new(socket), config)?;
     let _entered = runtime.enter();
-    let ready = tokio::net::UdpSocket::from_std(ready).map_err(|error| socket_error(&error))?;
+    // Tokio would also watch a `UdpSocket` for writing, so each sent datagram would wake a thread. `AsyncFd` needs unsafe code.
+    let ready = pipe::Receiver::from_owned_fd_unchecked(ready.into())
+        .map_err(|error| socket_error(&error))?;
     let shared = pump.shared.clone();
     let task = runtime.spawn(run(pump, ready, config.period)).abort_handle();
     Ok((MeshHandle { shared, task: Some(Arc::new(Task(task))) }, event_receiver))
 }
 
-async fn run(mut pump: Pump, socket: tokio::net::UdpSocket, period: Duration) {
+async fn run(mut pump: Pump, socket: pipe::Receiver, period: Duration) {
     let period = period.max(Duration::from_millis(1));
     let mut tick = std::pin::pin!(sleep_until_next_period(period));
     loop {
@@ -219,7 +221,7 @@ async fn run(mut pump: Pump, socket: tokio::net::UdpSocket, period: Duration) {
             ready = socket.readable() => {
                 let Ok(()) = ready else { return };
                 // Return `WouldBlock` once the socket is drained, so that Tokio clears the readiness flag and waits for the next datagram.
-                let _drained = socket.try_io(Interest::READABLE, || {
+                let _drained = socket.try_io(|| {
                     if pump.receive(boot_clock()) { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
                 });
             }
