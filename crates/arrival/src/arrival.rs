@@ -339,8 +339,8 @@ pub struct Reader {
     id: u64,
     at: u64,
     end: Option<u64>,
-    /// Whether the reader may keep reading earlier bytes from the store's partial copy ([`Written`]) after storing has succeeded or failed.
-    /// Normally it must then switch to another source. Set by [`Self::stay`].
+    /// Whether [`Self::stay`] has allowed this reader to go on using the store's partial copy ([`Written`]). Normally, a lagging reader
+    /// must switch to another source once storing has succeeded or failed.
     stays: bool,
     /// The pending read from the store. The mutex is never locked. It only makes the reader `Sync`,
     /// which some types of HTTP bodies must be.
@@ -373,8 +373,8 @@ impl Reader {
         self.at < progress.start() && progress.outcome() == Some(false)
     }
 
-    /// Lets this reader continue after [`Next::Elsewhere`] told it to use another source. It then reads the bytes that have left memory
-    /// through [`Written`], the data written to the store so far. Use this if the store has rejected or lost the finished body.
+    /// Lets this reader continue even though it got [`Next::Elsewhere`]. Use this if the store has rejected or lost the finished body. If
+    /// the reader then needs bytes that are no longer in memory, it gets them from the store's partial copy ([`Written`]).
     ///
     /// Returns whether the reader can continue. It can if the body has arrived completely, or is still arriving but no longer being stored.
     /// The reader gets [`Next::Elsewhere`] again if it needs bytes that were never written.

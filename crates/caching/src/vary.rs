@@ -20,8 +20,8 @@ enum Fit {
     Equal,
 }
 
-/// Returns the `Vary` request headers to store after a revalidation. Keeps the stored values if `Vary` is unchanged and the response
-/// already matches `request`; otherwise takes the values from `request`.
+/// Returns the request header values that identify the stored variant after a revalidation. If `Vary` is unchanged and the variant already
+/// matches `request`, these are the stored values. Otherwise they are taken from `request`.
 pub(crate) fn updated_selecting(
     policy: &Policy,
     stored: &Stored,

@@ -110,8 +110,8 @@ impl Ledger {
         Ok(self.catalog.finish_change(change))
     }
 
-    /// Switches to the ledger ID `id`. Also ends all leases, because the commands that took them have either ended or are using another
-    /// copy of the ledger.
+    /// Gives this copy of the ledger the new ID `id`, so that its future changes cannot be confused with another copy's. Also ends all
+    /// leases. A lease belongs to a running command, and those commands have either ended or are using another copy.
     fn branch(&mut self, id: LedgerId) {
         self.catalog.state.id = id;
         for lease in self.catalog.state.leases.keys().copied().collect::<Vec<_>>() {
@@ -232,8 +232,8 @@ impl Ledger {
             .filter(|tag| self.tag(repository, tag).next().is_some())
     }
 
-    /// Returns the versions that a branch or tag has pointed to, newest first. For a model imported from a folder, returns only the newest
-    /// such import.
+    /// Returns the versions that a branch or tag has pointed to, newest first. If the model was imported from a local folder, returns only
+    /// the tag's newest imported version. Clients then never fall back to an upstream or outdated version.
     pub fn tag<'a>(
         &'a self,
         repository: &RepositoryId,
@@ -279,9 +279,9 @@ impl Ledger {
         commands::find_obstacle(&self.catalog, id, as_of)
     }
 
-    /// Returns a `(moment, tie-breaker)` key that sorts the versions of `repository` from oldest to newest. The moment is when the version
-    /// was added, or when a tag last moved to it, as in a rollback. Within one change, untagged versions sort first, then tagged versions
-    /// in tagging order.
+    /// Returns a sort key, `(moment, tie-breaker)`, for each version of `repository`. Older versions sort first. The moment is when the
+    /// version was added. If a tag later moves to the version, as in a rollback, that move counts instead. The tie-breaker orders the
+    /// versions of a single change: untagged versions first, then the others in the order in which they were tagged.
     pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
         let mut latest = BTreeMap::new();
         for (id, item) in self.versions(repository) {
@@ -359,7 +359,8 @@ impl Ledger {
         !self.leases().is_empty() || self.catalog.indexes().items_by_hold_end.len() > 0
     }
 
-    /// Returns the candidates for expiry: all leases, and the holds that expire at or before `time_ms`.
+    /// Returns the eviction protections that may be due to end: every lease, and each hold whose expiry time is at or before `time_ms`. The
+    /// caller applies a grace period before ending them.
     pub(crate) fn expiry_candidates(&self, time_ms: u64) -> impl Iterator<Item = Expiry> {
         let ends = self.catalog.indexes().items_by_hold_end.iter_from(&0);
         let holds = ends.take_while(move |(end_ms, _)| **end_ms <= time_ms).flat_map(|(end_ms, id)| {

@@ -117,12 +117,12 @@ impl LfsBatch {
             .to_string()
     }
 
-    /// Builds the batch response for the client from `links`, the upstream response (`None` during an outage). Each object that upstream
-    /// has not rejected gets a download link under `url`, the repository's URL on the node. The client is told to send `authorization` with
-    /// those downloads.
+    /// Builds the batch response for the client. `links` is the upstream response, or `None` during an outage. `url` is the repository's
+    /// URL on this node. Each object gets a download link under `url`, unless upstream has rejected the object. The response tells the
+    /// client to send `authorization` with those downloads.
     ///
-    /// The exception is an upstream link that needs extra headers, which the node cannot send. If `may_see_links` permits showing upstream
-    /// links to this client, the client gets that link unchanged.
+    /// Some upstream links need extra headers, which the node cannot send. If `may_see_links` is true, the client gets such an upstream
+    /// link unchanged, instead of a link to the node.
     pub fn answer(
         &self,
         links: Option<&LfsLinks>,

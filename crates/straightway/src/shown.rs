@@ -55,8 +55,8 @@ pub(crate) fn escape_json_controls(json: &str) -> String {
     })
 }
 
-/// Redacts the secrets in a cache key for display. The part before `@` is kept, because in a key it holds the origin's address instead of
-/// credentials, and users need it to purge the key.
+/// Redacts the secrets in a cache key for display. In a key such as `http://app:3000@blog.example/x`, `app:3000` looks like credentials but
+/// is the origin's address. It stays visible, because users need it to purge the key.
 pub(crate) fn redacted_key(key: &str) -> String {
     match key.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https")) {
         Some((scheme, rest)) => format!("{scheme}://{}", redacted(rest)),

@@ -122,8 +122,8 @@ async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifac
     false
 }
 
-/// Whether the model's `README.md` is public: an anonymous client can get a file with the same digest from the cache, under one of the
-/// model's branches or tags. Checking other files would not suffice, because they may be from an earlier commit.
+/// Whether an anonymous client can get the model's `README.md` from the cache. Looks under the model's branches and tags for a `README.md`
+/// with the same digest. Finding another public file there would prove nothing, because that file may be from an earlier commit.
 async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
     let readme = model.files.iter().find(|file| file.name == README);
     let Some(digest) = readme.and_then(|file| file.digest.as_ref()) else { return false };

@@ -25,8 +25,8 @@ pub(crate) enum IncompleteBodies {
 }
 
 impl Keeps {
-    /// Cleans up earlier copies of the leased files: drops orphaned slices, and moves stored bodies to their assigned members. Files that
-    /// are already kept are not moved.
+    /// Cleans up leftover copies of the files that a command is about to store. `lease` lists those files. Drops orphaned slices, and moves
+    /// each stored body to the members assigned to store it. Files that are already kept (protected from eviction) are not moved.
     ///
     /// # Errors
     /// The cluster cannot take a change now.

@@ -43,7 +43,7 @@ impl WarmSummary {
         self.failed == 0 && self.not_stored.files == 0
     }
 
-    /// Formats one output line for each keep that was created or released.
+    /// Formats one output line for each keep (eviction exemption) that was created or released.
     pub fn keep_lines(&self) -> impl Iterator<Item = String> {
         let kept = self.kept.iter().flatten().map(|keep| {
             let end = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));

@@ -539,9 +539,9 @@ impl RawDiskCache {
         self.0.engine.catalog.descriptions.weight()
     }
 
-    /// Returns the file range behind `slice`, or `None` if `slice` does not point into the memory-mapped cache file. Compares addresses
-    /// only. A body stored in several parts is not contiguous, so it gets a virtual range beyond the end of the file, which
-    /// [`Self::try_sendfile`] resolves.
+    /// Returns the range of the memory-mapped cache file that `slice` points to, or `None` if `slice` points elsewhere. Compares addresses
+    /// only. A body stored in several parts has no single range in the file. For such a body, the result is a virtual range beyond the end
+    /// of the file. [`Self::try_sendfile`] translates it to the real location.
     pub fn locate(&self, slice: &[u8]) -> Option<FileRange> {
         self.0
             .engine

@@ -17,8 +17,9 @@ use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 /// The default limit on the bytes of the cache file that one system call sends. Callers check beforehand that this range is in the page
 /// cache, so that the call does not wait for the disk.
 pub(crate) const SEND_BYTES: usize = 256 * 1024;
-/// Maximum length of one `sendfile` call. Large bodies are stored in parts, and one call can send a whole part. Under memory pressure the
-/// smaller [`SEND_BYTES`] applies, because the kernel might evict checksummed pages during a long call and reread them unverified.
+/// Maximum length of one `sendfile` call. It is enough for a whole part (one stored piece of a large body). Under memory pressure, the
+/// smaller [`SEND_BYTES`] applies instead. Otherwise the kernel might evict verified pages during a long call, reread them from disk, and
+/// send them unverified.
 const MAX_SENDFILE_BYTES: usize = 2 << 20;
 /// Maximum number of slices in a vectored write that includes memory-mapped bytes.
 const MAX_IO_SLICES: usize = 16;

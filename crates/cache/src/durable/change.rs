@@ -36,8 +36,8 @@ pub(crate) type CommitReply = oneshot::Sender<Result<CommitOutcome, CacheError>>
 /// A change to the index.
 #[derive(Debug)]
 pub(crate) enum IndexChange {
-    /// Points a key to a newly written object. `upload` keeps the write registered until it is applied or rejected, so that a concurrent
-    /// purge does not miss the object.
+    /// Points a key to a newly written object. `upload` is a guard that lets concurrent purges apply to the object before it is in the
+    /// index. The guard is held until this change is applied or rejected.
     Insert {
         description: Arc<Description>,
         current: ExpectedExtent,
@@ -92,16 +92,17 @@ impl IndexChange {
     }
 }
 
-/// Why an object is removed from the index. The commit thread uses the cause to decide whether to flush the journal, update counters and
-/// notify observers. That thread sends the notifications so that they stay in order and survive a cancelled caller.
+/// Why an object is removed from the index. The cause determines whether the commit thread flushes the journal, updates counters and
+/// notifies the cache's event observers. If the caller sent the notifications instead, they could arrive out of order, or be lost when the
+/// caller is cancelled.
 #[derive(Debug)]
 pub(crate) enum RemovalCause {
     /// Background cleanup after a prefix or tag purge. The purge itself is already durable, and observers were notified of it.
     Swept,
     /// The caller no longer needs the object. The removal does not flush the journal, and observers are not notified.
     Discarded,
-    /// The object is evicted because part of its body is being evicted. Observers are notified. The journal is not flushed, because an
-    /// incomplete object is still a miss if a crash brings it back.
+    /// The object is evicted because part of its body is being evicted. The cache's event observers are notified, but the journal is not
+    /// flushed. If a crash undoes the removal, the body is incomplete, so a lookup still misses.
     Evicted { key: String },
     /// A removal that flushes the journal but does not notify observers. Used to retry a client's failed removal or purge, to remove a
     /// duplicate from a second disk, and to force a flush.

@@ -76,8 +76,8 @@ impl<'a> KeptSegments<'a> {
         self.forget_maybe_unkept(&released);
     }
 
-    /// Makes segments evictable again if their protected key prefixes use far more space than was declared. Called when a writer is waiting
-    /// and no space can be freed. Does nothing unless protected objects nearly fill the file.
+    /// Withdraws eviction protection from segments whose key prefixes use far more space than they declared. This is a last resort, for
+    /// when a writer is waiting and no space can be freed. It takes effect only if protected objects nearly fill the cache file.
     pub(super) fn lower_excess_tolerance(&mut self) {
         // Act only if protected objects really fill the file. Space may also be short because readers pin the other segments, which does
         // not justify evicting a protected object.
@@ -125,8 +125,9 @@ impl<'a> KeptSegments<'a> {
     /// Finds the kept (unevictable) objects in the segment that `turn` is freeing, and marks them to be copied out. Returns the space that
     /// they use.
     ///
-    /// A protected key prefix may exceed its declared size while the cache-wide limit on protected space has room. Beyond that limit, its
-    /// remaining objects can be evicted, so that they cannot fill the cache permanently.
+    /// Objects are protected by key prefix, and each prefix declares its size. A prefix may exceed that size as long as all protected
+    /// objects fit within a cache-wide limit. Once that limit is reached, the excess objects can be evicted, so that they cannot fill the
+    /// cache permanently.
     pub(super) fn protect_kept(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
         self.forget(turn.segment.first);
         let catalog = self.catalog;
@@ -181,8 +182,8 @@ impl<'a> KeptSegments<'a> {
         map.contents.note_changed(leader);
     }
 
-    /// Moves the segment that starts at region `leader` from the protected class to the probation queue, where eviction normally begins.
-    /// Used when its objects are no longer protected, or are mixed with too many ordinary objects.
+    /// Makes a protected segment evictable by moving it to the probation queue, where eviction normally begins. `leader` is the index of
+    /// the segment's first region. Used when the segment's objects have lost their protection, or are mixed with too many ordinary objects.
     pub(super) fn demote(&self, leader: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
         if let Some(segment) = map.segment_mut(leader).filter(|segment| segment.kind.is_kept()) {
@@ -223,8 +224,9 @@ impl<'a> KeptSegments<'a> {
         self.catalog.segments.space.lock().map.contents.note_changed(leader);
     }
 
-    /// Combines disk usage and index usage into one size in bytes, because protected objects have a limit on each. An index entry counts as
-    /// `byte limit / entry limit` bytes, and the larger usage wins.
+    /// Converts `footprint` into a single size in bytes. Protected objects have two limits: disk bytes and index entries. To make the two
+    /// comparable, one entry counts as `byte limit / entry limit` bytes. The result is the disk usage or the converted index usage,
+    /// whichever is larger.
     fn weight(&self, footprint: Footprint) -> u64 {
         let limits = &self.catalog.keeps.limits;
         footprint.bytes.max(footprint.entries.saturating_mul(limits.bytes / limits.entries.max(1)))

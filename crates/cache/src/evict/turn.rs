@@ -32,7 +32,7 @@ pub(super) struct SegmentTurn<'a> {
     pub(super) kept: HashSet<u64>,
     /// The total size in bytes of the segment's data that is protected from eviction.
     pub(super) kept_bytes: u64,
-    /// The extents to copy out of the segment. Each location carries the use count for the copy.
+    /// The index entries whose data is to be copied out of the segment. Each entry already holds the use count that its copy will get.
     pub(super) copies: Vec<IndexEntry>,
     /// Whether the segment is being compacted (all live data is copied out) rather than evicted.
     pub(super) is_compaction: bool,
@@ -40,8 +40,8 @@ pub(super) struct SegmentTurn<'a> {
     owners: HashMap<u64, PartOwner>,
     /// Parts of large bodies whose headers have not been read yet, so that their owning objects are unknown.
     unread: Vec<IndexEntry>,
-    /// The cache's count of failed reads, excluding bad sectors, when this eviction began. If the count rises, the scan may have missed an
-    /// object that is protected from eviction.
+    /// The cache's counter of failed disk reads, as it was when this eviction began. If the counter has risen since, the scan of the
+    /// segment may have missed a protected object. The counter excludes failures caused by bad sectors.
     inconclusive_reads: u64,
     /// Whether a disk read failed during the scan, which may therefore have missed an object protected from eviction. If so, the segment is
     /// not freed.
@@ -139,8 +139,9 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Brings the use counts of this segment's body parts up to date. Reading a large object increments only its header's count. If a
-    /// part's count has fallen to 0, the header's count is moved to all parts of that object.
+    /// Updates the use counts of the body parts in this segment. A large object is stored as a header and several parts, each with its own
+    /// use count. A read increments only the header's count, so the parts can look unused. If a part's count is 0, this method therefore
+    /// moves the header's count to all parts of the object.
     pub(super) fn gather_use_counts(mut self) -> Self {
         self.find_owners(|at| at.freq() == 0);
         for owner in self.owners.values() {

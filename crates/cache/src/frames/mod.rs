@@ -179,8 +179,8 @@ impl FrameCache {
         self.arena().is_some_and(|arena| arena.contains(slice))
     }
 
-    /// Whether clients hold less than half of the memory limit, so that another frame may be handed out. A stalled client blocks eviction
-    /// of its frame, so the other half must stay evictable.
+    /// Whether another frame (2 MiB of cache memory) may be lent to a client. A lent frame cannot be evicted, even if its client stalls.
+    /// Lending therefore stops once half of the memory limit is in use, so that the other half stays evictable.
     pub(crate) fn may_lend(&self) -> bool {
         self.bytes_in_use() < self.limit() / 2
     }

@@ -34,8 +34,8 @@ impl Object {
         }
     }
 
-    /// Converts a corruption or I/O error in `read` into a miss (`Ok(None)`) if the body is within the `verify_ahead` size limit. This
-    /// matches `open`, which verifies bodies of that size and reports a damaged one as a miss.
+    /// Treats a damaged small body as a miss, as `open` does. If the body is within the `verify_ahead` size limit, a corruption or I/O
+    /// error in `read` becomes `Ok(None)`. For a larger body, the error is returned.
     pub(crate) fn damage_to_miss<T>(
         &self,
         read: Result<T, CacheError>,
@@ -174,8 +174,8 @@ impl ReadSide {
         if is_use { self.verify_and_count(found).await } else { Ok(found) }
     }
 
-    /// Opens the object for `key`, which holds one slice of a body of `whole_len` bytes and may have expired. Verifies the slice up front
-    /// only if `whole_len` is within the `verify_ahead` limit.
+    /// Opens the object for `key`, even if it has expired. The object is one slice of a larger body, and `whole_len` is that body's length.
+    /// The slice is verified up front only if `whole_len` is within the `verify_ahead` limit.
     pub(crate) async fn open_slice(
         self: &Arc<Self>,
         key: &str,

@@ -3,8 +3,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::sys::residency::tick_ms;
 
-/// The value at which a `TickCount` saturates. Also the mask for the count, which occupies the lowest byte of the `u64`, below the timer
-/// tick.
+/// The value at which a `TickCount` saturates. It is also the count's bit mask: the lowest byte of the `u64` holds the count, and the
+/// higher bytes hold the timer tick.
 const MAX_COUNT: u64 = 0xff;
 
 /// An approximate event counter that resets on every timer tick (1 to 10 ms). Concurrent increments may be lost. On systems without a tick

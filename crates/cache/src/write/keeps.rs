@@ -176,8 +176,8 @@ impl KeepRecords {
     }
 }
 
-/// Returns the size of the pieces in which a keep (eviction exemption) record is stored. It equals the size of a body part, so that a piece
-/// fits wherever a body part does.
+/// Returns the size of the pieces into which a keep (eviction exemption) record is split on disk. Large bodies are split into pieces of the
+/// same size, so any free space that fits a body's piece also fits a record's piece.
 fn piece_bytes(writes: &WriteSide) -> usize {
     part::choose_size(writes.disk.layout.region_size) as usize
 }
@@ -247,7 +247,8 @@ fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {
     Keep::decode(&record).map_err(io::Error::other)
 }
 
-/// Removes the blobs of the keep record in `slot`. The first blob goes last, because startup uses it to detect the record.
+/// Removes the keep (eviction exemption) record in `slot`. A record is stored in pieces. The first piece is removed last, because startup
+/// looks for that piece to detect the record.
 fn clear_slot(writes: &WriteSide, slot: u32) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let longest = MAX_RECORD_BYTES.min(catalog.layout.capacity());

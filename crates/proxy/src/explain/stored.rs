@@ -82,8 +82,8 @@ pub(super) fn has_outdated_lifetime(request: &ProxyRequest, head: &Stored) -> bo
     anew.freshness().lifetime() != head.freshness().lifetime()
 }
 
-/// Names the directive, header or route setting that determines a response's lifetime. If a setting and a header give the same lifetime,
-/// names the setting, because the node writes some settings into the stored headers.
+/// Returns the name of the directive, header or route setting that determines a response's lifetime. The node writes some settings into the
+/// stored headers, so a header may only repeat a setting. If both give the same lifetime, this function therefore reports the setting.
 fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
     let settings = &request.route.settings;
     let policy = request.policy();

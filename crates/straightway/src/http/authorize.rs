@@ -71,9 +71,9 @@ pub(super) fn is_listed(exchange: &Exchange, route: &Route) -> Option<bool> {
     Some(is_listed || exchange.client.is_member())
 }
 
-/// Checks that the request may purge the response cached for `target`. The token needs write permission for the path. If the route knows
-/// the resource under other paths (aliases), the token also needs it for one of those, because the query can make the same path refer to a
-/// different upstream host.
+/// Checks that the request may purge the response cached for `target`. The token needs write permission for the target's path. On a mirror,
+/// the path alone does not identify the resource, because the query can select another upstream host. So if the resource has aliases (paths
+/// that refer to it), the token also needs write permission for one alias.
 pub(super) fn authorize_purge(
     node: &NodeState,
     headers: &HeaderMap,

@@ -20,8 +20,8 @@ const MARKER: &str = "copying";
 pub(super) struct FirstShare(PathBuf);
 
 impl FirstShare {
-    /// Creates the marker file and returns `Some` if this member still has to copy its initial replicas of kept files. Call this before the
-    /// member learns what the cluster keeps, because a new member is recognized by a cache that keeps nothing.
+    /// If this member still has to copy its share of the kept (eviction-protected) files, creates the marker file and returns `Some`. A
+    /// member counts as new if its cache keeps nothing. So call this before the member learns which files the cluster keeps.
     pub(super) fn begin_if_needed(settings: &Settings, storage: &Storage) -> Option<Self> {
         let folder = &settings.storage.data_dir;
         let marker = folder.join(MARKER);

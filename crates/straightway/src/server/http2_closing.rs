@@ -25,8 +25,8 @@ impl GoawayTimer {
         Self { checks, unused: Duration::ZERO }
     }
 
-    /// Returns how long the connection has had no open streams. `is_used` says whether a stream is open now. Returns `None` between timer
-    /// ticks, and while the idle time is less than [`GOAWAY_GRACE`].
+    /// Returns how long the connection has been idle (without open streams), once that time has reached [`GOAWAY_GRACE`]. The time is
+    /// reported only once per timer tick, and all other calls return `None`. Pass `true` for `is_used` if a stream is open now.
     pub(super) fn poll_unused(&mut self, cx: &mut Context<'_>, is_used: bool) -> Option<Duration> {
         let mut is_due = false;
         while self.checks.poll_tick(cx).is_ready() {

@@ -21,20 +21,21 @@ use crate::ledger::SiteLedger;
 use crate::placement::{MemberClaims, Placement, Voter, VoterPresence, WantedStems};
 use crate::units::human_bytes;
 
-/// Timeout for asking a member for its capacity. Also limits how long a member that starts with a non-empty cache waits for the secrets
-/// with which the cluster hashes credentials into cache keys.
+/// Timeout for asking a member for its capacity. A member that starts with a non-empty cache also waits at most this long for the cluster's
+/// shared secrets. Those secrets are used to hash credentials into cache keys.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a new member waits at startup for the cluster's shared secrets, which are used to hash credentials into cache keys. After a
-/// timeout, the member rejects Xet download tokens issued by other members until background replication fetches the secrets.
+/// How long a new member waits at startup for the cluster's shared secrets. Members use these secrets to hash credentials into cache keys.
+/// If the wait times out, background replication fetches the secrets later. Until then, the member rejects the Xet download tokens that
+/// other members have issued.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a member that is being removed stays excluded from replica assignment. The removal command restarts this timer for as long as
 /// it runs.
 const LEAVING_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long one polling request waits for a replication pass to finish.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Concurrency limit for fetching replica objects. Two members can run four transfers at a time, so this leaves one for replica listings
-/// and `PUT` replication.
+/// Maximum number of replica objects that are fetched concurrently. At most four transfers can run between a pair of members. This limit
+/// leaves one of the four free for listing replicas and for replicating `PUT`s.
 const MAX_CONCURRENT_PULLS: usize = 3;
 /// The number of sharded locks that serialize replication work on the same stem (key prefix).
 pub(super) const STEM_LOCKS: usize = 256;
@@ -45,12 +46,12 @@ pub(in crate::keep) struct Replicator {
     pub(super) ledger: Arc<SiteLedger>,
     pub(super) cluster: Arc<dyn ClusterLink>,
     pub(super) state: Mutex<ReplicatorState>,
-    /// Keeps the replica assignment stable while a copy is released. Write-locked to change the assignment, and read-locked to release a
-    /// copy.
+    /// Prevents replicas from being reassigned while this member gives up one of its copies. Reassigning takes the write lock, and giving
+    /// up a copy takes the read lock.
     pub(super) placing: RwLock<()>,
     pub(super) pulls: Arc<Semaphore>,
-    /// Sharded locks that prevent concurrent replication of the same key prefix. Each holds the time of the last fetch in its shard, so
-    /// that the next holder can tell whether its replica listing is outdated.
+    /// Sharded locks that prevent concurrent replication of the same key prefix. Each mutex stores when a replica was last fetched under
+    /// it. A task that listed this member's replicas before that time must list them again.
     pub(super) stem_locks: Vec<tokio::sync::Mutex<Option<Instant>>>,
 }
 
@@ -258,8 +259,8 @@ impl Replicator {
         KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
     }
 
-    /// Computes which voters should store each kept or leased file. The additional files in `further` are placed last. Uses the highest
-    /// `--copies` setting among the voters.
+    /// Assigns each eviction-protected (kept or leased) file to the voters that should store it. `further` lists extra files, which are
+    /// assigned after all others. The number of replicas is the highest `--copies` setting among the voters.
     async fn compute_placement(&self, further: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let local_copies =

@@ -20,7 +20,8 @@ pub(crate) const SNAPSHOT_FAILED: &str = "snapshot-failed";
 pub(crate) const MEMBERS: &str = "members";
 /// Asks a member for its member list. The response is `MemberList` in `membership/missed.rs`, as JSON.
 pub(crate) const MEMBER_LIST: &str = "member-list";
-/// Asks a member which of the given objects belong to puts that it is still running. Request and response are lists of 16-byte object IDs.
+/// Asks a member which of the given objects still have a put in progress on that member. The request and the response are lists of 16-byte
+/// object IDs.
 pub(crate) const UNANNOUNCED: &str = "unannounced";
 /// Fetches an object's attributes. The request is the 16-byte object ID. The response is empty if the member has no attributes for the
 /// object.

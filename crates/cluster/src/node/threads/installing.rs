@@ -20,8 +20,9 @@ pub(crate) fn begin(data_dir: &Path, index: u64) -> Result<(), ClusterError> {
     written.map_err(|error| ClusterError::file("write", path)(error))
 }
 
-/// Completes, at startup, a snapshot installation that a crash interrupted. `applied` is the catalogue's durable log position. If that
-/// position came from a snapshot and the log does not contain it, the log is reset to start there.
+/// Completes a snapshot installation that a crash interrupted. Called at startup. An installation first replaces the catalogue (the state
+/// machine), and then resets the log. `applied` is the catalogue's durable log position. If that position came from a snapshot and is
+/// missing from the log, the log is reset to start there.
 pub(crate) fn finish(
     data_dir: &Path,
     applied: &LogMark,

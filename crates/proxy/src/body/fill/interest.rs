@@ -22,8 +22,8 @@ use crate::store::transient::TransientBody;
 const MAX_READ_AHEAD_SLICES: u64 = 32;
 /// Maximum number of downloaded slices that stay pinned in the cache ahead of a reader.
 const MAX_PINNED: u64 = 128;
-/// Limits the read-ahead for a transient body, one that is too large to stay in the cache. The limit is the cache's unreserved capacity
-/// divided by this number.
+/// Limits the read-ahead for a transient body (a body too large to stay in the cache) to
+/// `unreserved cache capacity / TRANSIENT_SPACE_DIVISOR`.
 const TRANSIENT_SPACE_DIVISOR: u64 = 8;
 const MIN_TRANSIENT_WINDOW: u64 = 2;
 /// Maximum number of ranges per body that continue downloading after their clients have disconnected.
@@ -183,8 +183,8 @@ fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &Slice
     }
 }
 
-/// Whether the cache has enough unreserved space to buffer a transient body, whose slices are stored only until the current readers have
-/// passed them. With less space, each slice would have to wait before it could be written.
+/// Whether the cache has enough unreserved space to buffer a transient body. Each slice of a transient body is stored only until the
+/// current readers have read it. With too little space, every slice would have to wait before it could be written.
 pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
     let needed = transient_pin_count(MIN_TRANSIENT_WINDOW) * store.slice_len();
     !store.has_keeps() || needed <= store.unkept_capacity()

@@ -31,7 +31,8 @@ const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 /// Fetches the slices of a striped body (one that is spread across members) on behalf of one client request.
 pub(super) struct StripeSource {
     pub(super) cache: Arc<HttpCache>,
-    /// Holds the client's request and the response head, and resumes from the origin.
+    /// Requests the rest of the body from the origin if the first source fails. Also holds the client's request, and the response's status
+    /// and headers.
     pub(super) fallback: OriginFallback,
     pub(super) stripes: StripeLayout,
     /// Whether only already cached slices may be read, so that no member downloads a slice for this request.
@@ -40,7 +41,7 @@ pub(super) struct StripeSource {
     pub(super) takes_mapped: bool,
     /// Whether the body is being read only to verify its digest. Such reads do not count towards a slice's popularity.
     pub(super) is_check: bool,
-    /// Whether any slice request was a cache miss, apart from requests that made a local copy of a popular slice.
+    /// Whether any slice request was a cache miss. Requests that copy a popular slice to this member do not count.
     pub(super) has_fetched: AtomicBool,
     /// Whether a popular slice was fetched to store a copy on this member.
     pub(super) has_copied: AtomicBool,
@@ -99,8 +100,8 @@ impl StripeSource {
         opened
     }
 
-    /// Opens the range `bytes` of a slice if the slice has passed the digest check, and copies a popular slice to this member in the
-    /// background. A failed attempt does not count towards popularity, because the reader's retry would count again.
+    /// Opens the range `bytes` of a slice, but only if the slice has passed the digest check. If the slice is popular, also copies it to
+    /// this member in the background. Only a successful open counts towards popularity, so that a retried read does not count twice.
     async fn open_if_verified(
         &self,
         request: Arc<ProxyRequest>,
@@ -217,9 +218,9 @@ impl StripeSource {
         get_here().await
     }
 
-    /// Whether to read the slice on this member, because it is stored here or is popular enough for a local copy (`is_hot`). The response's
-    /// head must already be stored here, because members that fetch heads from each other could deadlock. A slice that is still being
-    /// replicated does not count as stored, because readers cannot share that transfer.
+    /// Whether to read the slice on this member. Two conditions must hold. First, the response's headers are stored here, because members
+    /// that fetch headers from each other could deadlock. Second, the slice is stored here or is popular enough for a local copy
+    /// (`is_hot`). A slice that is still being replicated does not count as stored, because readers cannot share that transfer.
     async fn should_read_locally(&self, request: &ProxyRequest, is_hot: bool) -> bool {
         let StripeRole::Slice { index, .. } = request.stripe else { return false };
         let store = self.cache.store.uncounted();

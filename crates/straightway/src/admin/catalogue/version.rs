@@ -85,8 +85,9 @@ pub(super) async fn answer(
     Ok(details)
 }
 
-/// Whether a request with these `headers` may read the model's card and description. Private paths need a token. Other paths are readable
-/// only if the route has no `allow_clients` restriction, since the client's address is not checked here.
+/// Whether a request with these `headers` may read the model's card and description. If any of their paths is private, the request needs a
+/// token. Otherwise, reading is allowed unless the route sets `allow_clients`. That list restricts client addresses, which this function
+/// cannot check.
 fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
     let settings = &model.route.settings;
     let repository = &model.name.repository;
