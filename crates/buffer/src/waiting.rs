@@ -13,8 +13,9 @@ pub(crate) struct WaitQueue {
 }
 
 impl WaitQueue {
-    /// Calls `attempt` until it succeeds or the timeout expires. Each returned buffer wakes all waiting threads, because they need
-    /// different sizes and a large buffer may make room for several of them.
+    /// Calls `attempt` until it succeeds or the timeout expires. Between attempts, waits for a buffer to return to the pool. A returning
+    /// buffer wakes all waiting threads, because the threads need different sizes, and one large buffer may free enough memory for several
+    /// threads.
     pub(crate) fn wait_until<T>(
         &self,
         at_most: Duration,

@@ -63,8 +63,8 @@ pub(super) struct RepositoryKeep {
 pub(super) struct KeptPlace {
     pub(super) response: KeptResponse,
     pub(super) subject: Subject,
-    /// The path's cache key prefix. `key.base`, the length of the origin's root URL within the key, is 0 if no configured route serves that
-    /// origin any more.
+    /// The path's cache key prefix. It starts with the origin's root URL, whose length is `key.base`. If no configured route serves that
+    /// origin any more, `key.base` is 0.
     pub(super) key: StoredKey,
 }
 

@@ -49,8 +49,8 @@ pub(super) fn log_entry(entry: &HistoryEntry) {
     );
 }
 
-/// Redacts the secrets in a cache key's URL. Leaves the part before `@` intact, because in a key it holds the route's origin address, not
-/// credentials.
+/// Redacts the secrets in a cache key's URL. In a key such as `http://app:3000@blog.example/x`, `app:3000` looks like credentials but is
+/// the origin's address, so it is left intact.
 fn without_secrets(key: &str) -> Text {
     match key.split_once("://") {
         Some((scheme, rest)) => format!("{scheme}://{}", redacted(rest)).into(),

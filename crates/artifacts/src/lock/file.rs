@@ -102,8 +102,8 @@ fn assigns_key(line: &str, key: &str, sign: char) -> bool {
     value.is_some_and(|value| !value.starts_with('='))
 }
 
-/// Whether `json` is an npm lock file. Bun and vlt also write `lockfileVersion`, so their files are excluded by the name of the first
-/// nested object.
+/// Whether `json` is an npm lock file. It must contain `lockfileVersion`, but the lock files of Bun and vlt have that field too. They are
+/// recognized by their first nested object, which is named `workspaces`, `options` or `nodes`.
 fn is_npm_lock(json: &str) -> bool {
     let head = json.split('{').nth(1).unwrap_or_default();
     let first_table = head.rsplit('"').nth(1);

@@ -262,7 +262,8 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    /// Lists one target. Returns its name with the resolved version, the responses to cache, and the machines for which a wheel is missing.
+    /// Finds the files of one target. Returns the target's name with its resolved version, the responses to cache, and the platforms for
+    /// which a Python wheel is missing.
     async fn list_one(
         &self,
         TargetState { target, is_named, .. }: &TargetState,
@@ -437,8 +438,9 @@ impl<'a> Warming<'a> {
         Ok(true)
     }
 
-    /// Warns about targets that are cached only for the user's credentials, because other clients cannot fetch them offline. To find them,
-    /// asks the node for an anonymous copy of each response, which also makes that copy durable.
+    /// Warns about targets that are cached only for the user's credentials. Other clients cannot get those targets while the origin is
+    /// unavailable. The check asks the node whether each response is also stored for anonymous clients. As a side effect, the node makes
+    /// any such anonymous copy durable.
     async fn warn_of_logins(&self) -> Result<(), WarmError> {
         let personal =
             self.select_items(|item| item.is_stored && item.wanted.request.login.is_some());

@@ -89,8 +89,8 @@ impl RawDiskCache {
         self.engine().reads.open_expired(key, true).await
     }
 
-    /// Opens the object under `key`, which holds one slice of a larger body and may have expired. `whole_len` is the length of the larger
-    /// body. Depending on that length, this call may skip checksum verification, in which case the caller should call
+    /// Opens the object under `key`, even if it has expired. The object is one slice of a larger body, and `whole_len` is that body's
+    /// length. If `whole_len` exceeds the `verify_ahead` limit, this call skips checksum verification. The caller should then call
     /// [`Object::verify_ahead`] before reading.
     #[doc(hidden)]
     pub async fn open_slice(
@@ -113,8 +113,8 @@ impl RawDiskCache {
     }
 }
 
-/// Copies a large body that is stored together with its header into separate parts. A new header can then refer to those parts, so the
-/// metadata can change without another copy.
+/// Separates a large body from its header on disk, by copying the body into parts (separately stored pieces). After that, a metadata change
+/// only writes a new header that refers to the same parts.
 async fn copy_into_parts(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
     let description = object.description();
     let mut parts =

@@ -10,9 +10,9 @@ use crate::format::units::UNIT_BYTES;
 use crate::state::claim::{BodyClaim, NewPart, PARTS_PER_BATCH, PinnedRun};
 
 impl EvictionContext {
-    /// Unpins segments held by unfinished uploads, so that eviction can free them. A pin blocks a whole segment, even if the upload uses
-    /// little of it. This waste is normally allowed up to an eighth of the space not taken by uploads or protected objects. If `is_pressed`
-    /// (eviction is stuck), no waste is allowed.
+    /// Unpins segments held by unfinished uploads, so that eviction can free them. An upload pins a whole segment even if it uses little of
+    /// it, which wastes the rest. Normally, the waste may reach an eighth of the space that remains after uploads and protected objects. If
+    /// `is_pressed` is true, eviction is stuck, and no waste is allowed.
     pub(crate) fn unpin_unfinished(&self, is_pressed: bool) {
         let shared = self.catalog.claims.all();
         // Skip uploads whose state is locked by their writer. A later call handles them.

@@ -93,8 +93,9 @@ pub(crate) fn choose_size(region_size: u64) -> u32 {
     u32::try_from(chunks * CHUNK).unwrap_or(u32::MAX)
 }
 
-/// Estimates how many body bytes fit into one region, excluding part headers and padding. Regions too small for a part are combined rather
-/// than wasted, so the estimate never falls below 3/4 of `region_size`.
+/// Estimates how many body bytes fit into one region (allocation unit of the cache file). Bodies are stored in parts, and the parts'
+/// headers and padding do not count. The estimate is at least 3/4 of `region_size`, even if a part is larger than a region, because several
+/// regions are then combined.
 pub(crate) fn bytes_in_region(region_size: u64) -> u64 {
     let part = u64::from(choose_size(region_size));
     (region_size / large_extent_len(part) * part).max(region_size / 4 * 3)

@@ -45,7 +45,7 @@ pub(crate) mod memory {
     #[derive(Debug)]
     pub(crate) struct MemoryBlobs {
         pub(crate) blobs: Mutex<BTreeMap<u64, Vec<u8>>>,
-        /// Number of writes and removals that succeed before all others fail.
+        /// The number of writes and removals that will still succeed. Once it reaches 0, every write and removal fails.
         pub(crate) changes_left: Mutex<usize>,
         /// Number of blobs that fit.
         pub(crate) room: Mutex<usize>,

@@ -99,8 +99,9 @@ impl Object {
         }
     }
 
-    /// Reads the file range `part` into memory on a blocking thread. Verifies the range again if it belongs to this object, or to another
-    /// object that has handed out a slice through [`Self::bytes`] or [`Self::slice`].
+    /// Reads `part`, a range of the cache file, into memory on a blocking thread. If the range's owner is known, also verifies the
+    /// checksums again. The known owners are this object and any object that has handed out a slice through [`Self::bytes`] or
+    /// [`Self::slice`].
     ///
     /// # Errors
     /// As for [`Self::prepare`].

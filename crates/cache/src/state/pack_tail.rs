@@ -23,8 +23,8 @@ impl PackTail {
         written
     }
 
-    /// Returns the current write counter if file offset `end` is in the block to which small objects are being appended. Pass the value to
-    /// [`Self::is_written_since`] to detect later rewrites of that block.
+    /// Small objects are appended by rewriting one disk block. If the file offset `end` is in that block, returns the current write
+    /// counter. Pass the counter to [`Self::is_written_since`] to detect later rewrites of the block.
     pub(crate) fn mark(&self, end: u64) -> Option<NonZeroU64> {
         let writes = self.writes.load(Ordering::SeqCst);
         NonZeroU64::new(writes).filter(|_| self.block.load(Ordering::SeqCst) == end / BLOCK_BYTES)

@@ -24,8 +24,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct PurgeRules {
     generation: AtomicU64,
-    /// The generation (purge counter) that an object must have been checked against to skip the purge check. Normally equals `generation`,
-    /// but is [`u64::MAX`] while failed purges await a retry, so that every object is checked. Written only while `overdue` is locked.
+    /// The threshold for skipping the purge check. Each object remembers the generation (purge counter) at which it was last checked. It is
+    /// checked again only if that value is below this threshold. The threshold normally equals `generation`. While failed purges await a
+    /// retry, it is [`u64::MAX`], so that every object is checked. Written only while `overdue` is locked.
     to_judge: AtomicU64,
     changes: AtomicU64,
     overdue: RwLock<OverduePurges>,
@@ -93,8 +94,8 @@ impl LiveRule {
 pub(crate) struct UploadTicket {
     rules: Arc<PurgeRules>,
     pub(crate) generation: u64,
-    /// Whether the upload changes a stored object's tags. If so, any purge rule added meanwhile rejects the upload, because that rule might
-    /// match only the old tags.
+    /// Whether the upload changes a stored object's tags. Such an upload fails if any purge rule is added while it runs. Otherwise the
+    /// object could escape a purge that matches only its old tags.
     pub(crate) retags: bool,
     hash: u64,
     /// The value of the key's purge counter when the upload began. A different value later means that the key was purged during the upload.
@@ -192,8 +193,9 @@ impl PurgeRules {
 
     /// Whether the object was purged, even if the purge is not durable yet.
     ///
-    /// Readers must call this or [`Self::is_removal_overdue`] before their index lookup. In the opposite order, a pending removal could
-    /// complete between the two steps, and neither step would see it.
+    /// A reader must call this method or [`Self::is_removal_overdue`] first, and look up the index second. In the opposite order, a pending
+    /// removal could complete between the two steps. The reader would then find the object in the index, see no pending removal, and serve
+    /// a removed object.
     #[inline]
     pub(crate) fn is_purged(&self, description: &Description) -> bool {
         description.checked_generation() < self.to_judge.load(Ordering::Acquire)
@@ -245,8 +247,8 @@ impl PurgeRules {
         self.overdue.read().len()
     }
 
-    /// Queues a failed purge for a retry, and hides its objects until then. `is_present` means that the target key has an object or a
-    /// running upload, which exempts it from the queue's size limit.
+    /// Queues a failed purge for a retry, and hides its objects until then. Pass `true` for `is_present` if the purged key has an object or
+    /// a running upload. The queue's size limit does not apply to such a purge.
     pub(crate) fn add_overdue(&self, target: PurgeTarget, is_present: bool) {
         self.change_overdue(|overdue| overdue.add(target, is_present));
     }
@@ -342,8 +344,8 @@ impl PurgeRules {
         live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 4
     }
 
-    /// Returns the unfinished purge rules that are older than all running uploads. No upload can add an object that these rules apply to,
-    /// so one full scan can finish them.
+    /// Returns the unfinished purge rules that one full scan of the cache can finish. These are the rules that are older than all running
+    /// uploads. A newer rule must wait, because a running upload could still add a matching object after the scan.
     pub(crate) fn sweepable_rules(&self) -> Vec<Arc<LiveRule>> {
         // Read the rules before the uploads. Any upload that this misses began after all of these rules, so they do not apply to it.
         let mut rules = self.unswept_rules();

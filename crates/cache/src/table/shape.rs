@@ -18,12 +18,12 @@ pub(super) const SHARDS: u32 = if cfg!(loom) { 4 } else { 256 };
 const SHARD_BITS: u32 = SHARDS.ilog2();
 /// Number of low bits in a 32-bit hash position that give the offset within a shard. The remaining high bits select the shard.
 const SHARD_OFFSET_BITS: u32 = POSITION_BITS - SHARD_BITS;
-/// The possible distances between a hash's two candidate buckets, in shards (equal sections of the table). Each distance exceeds 1, so that
-/// the two buckets always differ. Each is four times the previous one, so that a few cuckoo displacements can reach any shard. Under loom
-/// the buckets may coincide, which only wastes space.
+/// The possible distances between a hash's two candidate buckets, measured in shards (equal sections of the table). A distance above 1
+/// guarantees that the two buckets differ. The distances grow by a factor of four, so that a few cuckoo displacements can reach any shard.
+/// Loom tests use smaller distances, so the two buckets may coincide there, which only wastes space.
 const ALT_BUCKET_DISTANCES: [u64; 4] = if cfg!(loom) { [1, 2, 3, 1] } else { [3, 12, 48, 192] };
-/// Minimum number of buckets: four per shard (hash range), or one under loom. One per shard would keep a hash's two candidate buckets
-/// distinct, but such small shards would fill up easily.
+/// Minimum number of buckets in the table: four per shard (range of hashes), or one per shard in loom tests. One bucket per shard would be
+/// enough to give each hash two distinct candidate buckets. Four are used because smaller shards fill up too easily.
 const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 
 /// The size of the table and the progress of its growth, which together map hashes to buckets.
@@ -138,8 +138,9 @@ impl LinePart {
         self.shape.bucket_at(start)..=self.shape.bucket_at(next - 1)
     }
 
-    /// Whether the entry `hash`, found in `bucket`, belongs to the shard being listed and maps to that bucket through this table section.
-    /// The second condition avoids listing an entry twice when adjacent sections share a bucket.
+    /// Whether the scan of this table section should list the entry `hash`, which was found in `bucket`. The entry must belong to the shard
+    /// being listed. One of the hash's two positions must also lie in this section and map to `bucket`. Without that check, two adjacent
+    /// sections that share a bucket would both list the entry.
     pub(super) fn holds(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {
@@ -154,8 +155,8 @@ pub(super) fn shard_of(hash: u64) -> u32 {
     u32::try_from(hash >> (u64::BITS - SHARD_BITS)).unwrap_or(0)
 }
 
-/// Derives the two 32-bit positions that select a hash's candidate buckets. The first is the hash's upper half. The lower half selects the
-/// second, in another shard's range.
+/// Derives two 32-bit positions from `hash`, one for each of its candidate buckets. The first position is the upper half of `hash`. The
+/// second position lies in a different shard (section of the table). The lower half of `hash` selects that shard and the offset within it.
 fn positions(hash: u64) -> [u64; 2] {
     let first = hash >> POSITION_BITS;
     let rest = hash & ((1 << POSITION_BITS) - 1);

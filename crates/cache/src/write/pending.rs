@@ -25,7 +25,8 @@ impl PendingPart {
     }
 }
 
-/// Writes single-part bodies, combining adjacent parts into one system call, and notifies the readers waiting for them. Blocks.
+/// Writes `parts` to the disk, and notifies the readers that wait for them. Each part holds a complete body. Parts that are adjacent in the
+/// file are written with one system call. Blocks.
 pub(crate) fn write_all(device: &dyn Device, mut parts: Vec<&PendingPart>) -> io::Result<()> {
     parts.sort_unstable_by_key(|part| part.offset);
     for run in parts.chunk_by(|part, next| part.offset + part.len() as u64 == next.offset) {

@@ -169,8 +169,8 @@ pub(super) struct EncodedBatch {
     pub(super) heads: Vec<u8>,
     /// The offsets in the header buffer `heads` at which entry data is interleaved during the write.
     pub(super) cuts: Vec<usize>,
-    /// The total size in bytes of the entry data that is threaded (interleaved) between the record headers. This data is written directly
-    /// from the entries' own buffers.
+    /// The total size in bytes of the Raft entries' data. This data is not in `heads`. The vectored write takes it from the entries' own
+    /// buffers, and puts it between the record headers.
     pub(super) threaded: usize,
     salt: u64,
     at: u64,

@@ -20,8 +20,8 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 
-/// A guard held while a large body is relayed. Dropping it decrements the body's relay count, so that only concurrent requests make the
-/// body popular enough for a local copy.
+/// A guard that is held while a large body is relayed from another member. A body with enough relayed requests gets a local copy. For a
+/// large body only concurrent requests should count, so dropping the guard decrements the count.
 struct LargeRelay(Arc<HttpCache>, Arc<ProxyRequest>);
 
 impl Drop for LargeRelay {

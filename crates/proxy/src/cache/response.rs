@@ -21,7 +21,7 @@ use crate::request::ProxyRequest;
 /// The name of this cache in `Cache-Status`.
 pub(crate) const CACHE_NAME: &str = "straightway";
 
-/// The response for a client, with its conditions and range applied.
+/// The response to send to a client. The request's conditional headers and `Range` have already been applied.
 #[derive(Debug)]
 pub struct ProxyResponse {
     /// The status and headers.

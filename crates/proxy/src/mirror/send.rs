@@ -198,8 +198,9 @@ impl<'a> ServiceCall<'a> {
         self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
     }
 
-    /// Adjusts a destination that is an absolute URL. A URL on the route's origin gets the origin's configured address. Any other URL is
-    /// routed through the origin if that origin is itself a Straightway mirror. Returns `None` if no adjustment applies.
+    /// Rewrites a destination that is an absolute URL, so that the request goes to the route's origin. If the URL already belongs to the
+    /// origin, the result uses the origin's configured address. If the URL belongs to another server and the origin is itself a Straightway
+    /// mirror, the result asks the origin for that URL. Returns `None` otherwise.
     async fn route_via_origin(
         &self,
         destination: &RequestDestination,
@@ -217,8 +218,8 @@ impl<'a> ServiceCall<'a> {
         route.target_at_centre(url).map(RequestDestination::Origin)
     }
 
-    /// Converts a redirect into a 200 with the cached headers, if the redirect states the cached digest and length. Returns other responses
-    /// unchanged.
+    /// Avoids following a redirect to a file that is already cached. If the redirect's headers state the same digest and length as the
+    /// cached file, returns a 200 with the cached headers. Returns any other response unchanged.
     async fn skip_redirect_if_cached(
         &self,
         mut response: Response<OriginBody>,

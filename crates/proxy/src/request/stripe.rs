@@ -29,8 +29,8 @@ pub(crate) enum StripeRole {
     RightSums,
     /// Reports that a client has received corrupt bytes, so no member may let that download complete.
     Damaged,
-    /// Reports that the member's slices of the body with the ID `number` passed the digest check. Applies only to slices stored up to
-    /// `until_ms`.
+    /// Tells the member that its slices of a body have passed the digest check. `number` is the body's ID. Slices stored after the time
+    /// `until_ms` are not covered.
     Verified { number: u64, until_ms: u64 },
     /// Tells the member to remove its slices, because the body failed its digest check.
     WrongDigest,

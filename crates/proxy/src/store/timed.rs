@@ -89,7 +89,8 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, || self.cache.discard(keys)).await
     }
 
-    /// Starts a purge. It is tried even on a stalled disk, because a purge that fails still hides its objects.
+    /// Starts a purge, even if the disk is stalled. The attempt is worthwhile because even a failed purge hides the matching objects from
+    /// lookups.
     pub(super) async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
         self.watch.limit(DISK_TIMEOUT, || self.cache.start_purge(what)).await
     }

@@ -104,8 +104,9 @@ impl RedirectChain<'_> {
     }
 }
 
-/// Returns how long a redirect may be assumed to lead to the same content. A redirect with `no-cache` or `no-store` still gets the route's
-/// default lifetime, if there is one. Those directives protect the signed URL in `Location`, and the node caches only the content.
+/// Returns how long a redirect may be assumed to lead to the same content. On a redirect, `no-cache` and `no-store` are meant to keep the
+/// signed URL in `Location` out of caches. The node caches only the content behind that URL. Such a redirect therefore still gets the
+/// route's default lifetime, if there is one.
 fn lifetime_of_redirect(
     policy: &Policy,
     fields: &HeaderMap,
@@ -170,7 +171,8 @@ fn is_shareable(
         && matches!(stored, Ok(Storable::Whole(stored)) if !stored.is_never_fresh())
 }
 
-/// Marks an unsuccessful response as private, because it may be caused by a URL signature that is not part of the cache key.
+/// Marks an unsuccessful response as private. The error may be caused by one client's URL signature. The cache key omits that signature, so
+/// a cached error would reach other clients too.
 pub(crate) fn make_error_private(policy: &Policy, status: StatusCode, fields: &mut HeaderMap) {
     if !is_success(status) {
         make_private(policy, fields);

@@ -28,8 +28,8 @@ impl StatusClass {
     }
 }
 
-/// A response extension that marks a response as coming from a backup origin. It is set if another origin has failed, because that origin
-/// might have had the file.
+/// A response extension that means that a backup origin answered because another origin failed. A 404 with this extension does not prove
+/// that the file is gone, because the failed origin might have it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FromBackup;
 

@@ -73,16 +73,16 @@ pub struct UsageSurvey {
     pub(super) names: Vec<BlobName>,
 }
 
-/// A blob's usage: `(blob ID, bytes, objects, fallback label index)`. If no cached URL refers to the blob, it is counted in the report row
-/// with the fallback label, or not at all if that label is `None`. A tuple keeps the JSON short.
+/// A blob's usage: `(blob ID, bytes, objects, fallback label index)`. The fallback label selects the report row for a blob that no cached
+/// URL refers to. If the label is `None`, such a blob is not counted. The type is a tuple to keep the JSON short.
 pub(super) type BlobAmount = (u64, u64, u64, Option<usize>);
 /// A reference from a cached URL to a blob: `(blob ID, blob length, label index)`.
 pub(super) type BlobName = (u64, u64, usize);
 
 impl UsageSurvey {
-    /// Shrinks the survey to its `max_rows` largest rows, blobs and blob references. Dropped rows and blobs are added to summary rows, so
-    /// route totals do not change. The exception is a blob without a fallback label, which goes uncounted if it or its reference is
-    /// dropped.
+    /// Shrinks the survey's three lists (rows, blobs and blob references) to their `max_rows` largest entries each. The sizes of dropped
+    /// rows and blobs go into summary rows, so each route's total stays the same. There is one exception: a blob without a fallback label
+    /// has no summary row. If that blob or its reference is dropped, its size goes uncounted.
     pub fn shorten(&mut self, max_rows: usize) {
         let mut rows: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         self.blobs.sort_unstable_by_key(|(_, bytes, ..)| Reverse(*bytes));

@@ -343,7 +343,7 @@ impl Exchange {
         }
     }
 
-    /// Marks the current body as copied rather than zero-copy, unless `bytes` points into a frame (a buffer of the in-memory body cache).
+    /// Marks the current body as copied rather than zero-copy. Does nothing if `bytes` points into the in-memory body cache.
     pub(crate) fn mark_copied_unless_framed(&self, bytes: &[u8]) {
         if !self.node.storage.is_in_frame(bytes) {
             self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);

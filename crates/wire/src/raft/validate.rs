@@ -276,9 +276,9 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Rejects a vote response if this node knows no leader and is not ready to lead, because it has unpersisted log entries or may not be
-    /// elected. raft-rs panics if a node wins an election with unpersisted entries. Legitimate votes are unaffected, because a candidate
-    /// persists its log before requesting votes.
+    /// Rejects a vote response that could elect this node before it is ready to lead. The check applies while the node knows no leader. A
+    /// node is ready if it is eligible and has persisted all its log entries; raft-rs panics if a node wins with unpersisted entries.
+    /// Legitimate votes pass, because a candidate persists its log before requesting votes.
     fn check_vote_response(&self) -> Verdict {
         let facts = self.facts;
         if facts.leader == INVALID_ID && !(facts.settled && facts.promotable) {

@@ -53,8 +53,8 @@ impl PruneSurvey<'_> {
         self.judge_with(&versions, tags, (!is_read).then_some(PruneReason::UnknownTags))
     }
 
-    /// Adds the `dist-tags` from an npm package's stored metadata pages to `tags`. Returns `false` if a page is unreadable and no other
-    /// page has tags.
+    /// Adds the `dist-tags` from an npm package's stored metadata pages to `tags`. Returns `true` if any tags were found, or if every page
+    /// was readable.
     fn add_page_tags(&self, artifacts: &[Artifact], tags: &mut TagsByVersion) -> bool {
         let pages = artifacts.iter().flat_map(|artifact| &artifact.documents);
         let keys: BTreeSet<_> = pages.map(|page| &page.key).collect();
@@ -206,8 +206,8 @@ fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     versions
 }
 
-/// Adds the repository's tags from the ledger to `tags`. With `only_rise` (for npm), each tag is also added to the highest version that it
-/// has ever pointed to.
+/// Reads the repository's tags from the ledger, and lists each in `tags` under the version that it points to. If `only_rise` is true, as
+/// for npm, each tag is also listed under the highest version that it has ever pointed to.
 fn add_ledger_tags(
     ledger: &Ledger,
     repository: &RepositoryId,

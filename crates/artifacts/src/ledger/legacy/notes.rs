@@ -10,7 +10,8 @@ use crate::placement::StemClaim;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyNotes {
-    /// The keep records. A record that was copied from a cluster comes with the digest of the original.
+    /// The keep (eviction exemption) records, as `(record, digest)` pairs. If a record was copied from a cluster, `digest` is the digest of
+    /// the cluster's original record.
     pub(super) records: Vec<(Arc<KeepRecord>, Option<[u8; 32]>)>,
     /// The ID of the cluster that the records were copied from, if known.
     pub(super) cluster: Option<String>,

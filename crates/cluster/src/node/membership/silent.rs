@@ -35,8 +35,8 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patienc
     }
 }
 
-/// Returns the learners that respond to neither heartbeats nor Raft messages, except those that joined to become voters. Empty unless this
-/// node is the leader.
+/// Returns the learners that answer neither heartbeats nor Raft messages. Learners that joined to become voters are left out. Only the
+/// leader checks this, so other nodes get an empty list.
 fn silent_learners(membership: &Membership) -> Vec<RaftId> {
     let leader = &membership.leader;
     if !leader.is_leader() {

@@ -293,8 +293,9 @@ struct Fetch {
     entry: Arc<ObjectEntry>,
     ended: watch::Sender<Option<FetchOutcome>>,
     how: FetchOutcome,
-    /// Passes the arriving bytes to readers. Dropping it early breaks their streams. It is dropped after the fetch's outcome is sent, so a
-    /// reader that sees a broken stream but no outcome knows that the fetch is being retried.
+    /// Passes the arriving bytes to readers. Dropping the publisher before the body ends breaks their streams. When the fetch ends, it
+    /// sends its outcome first and drops the publisher second. So if a reader's stream breaks and there is no outcome yet, the fetch is
+    /// being retried.
     publisher: Publisher,
 }
 

@@ -23,7 +23,8 @@ use crate::store::replace::replace_file;
 
 /// Maximum number of versions whose pulls are remembered.
 const MAX_VERSIONS: usize = 32 * 1024;
-/// Once this many entries have been appended to the statistics file, repeat pulls are saved only by the next full rewrite.
+/// Limits the growth of the statistics file. After this many appended entries, repeated pulls (downloads) of a version by the same clients
+/// are no longer appended. They are saved when the whole file is next rewritten.
 const MAX_APPENDED: usize = 1024;
 /// How often an idle node rewrites the statistics file, to record that it was running and saw no pulls.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_hours(1);
@@ -243,8 +244,8 @@ impl TableState {
 }
 
 impl CountedVersion {
-    /// Counts a pull. Returns whether the version must now be queued for appending to the statistics file. `has_room` means that the file
-    /// is still short enough to append repeat pulls too.
+    /// Counts a pull (download) of this version. Returns `true` if the caller must queue the new count for appending to the statistics
+    /// file. Pass `false` for `has_room` if the file has grown too long. Repeated pulls by the same clients are then no longer appended.
     fn record(
         &mut self,
         pull: &Pull,

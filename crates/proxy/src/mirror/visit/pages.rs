@@ -48,8 +48,8 @@ struct AddedRecords {
 }
 
 impl MirrorVisit<'_> {
-    /// Builds a package's index page from cached data and artifact records. Returns `None` if the service's last page needs no changes, or
-    /// if the package is unknown.
+    /// Builds a package's index page from the last page that upstream sent and from this node's artifact records. Returns `None` if the
+    /// upstream page needs no changes, or if the package is unknown.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
         let client = self.client;
         let located = &self.mirrored.located;
@@ -179,7 +179,8 @@ impl MirrorVisit<'_> {
         read_to_vec(stored, MAX_PAGE_BYTES).await.ok_or_log("a stored page cannot be read")
     }
 
-    /// Reads the npm package document, with relative links, that older releases stored on import before artifact records existed.
+    /// Reads an npm package document that an older release stored during an import. Those releases had no artifact records. The document's
+    /// links are relative.
     async fn imported_document(&self) -> Option<Vec<u8>> {
         let reader = self.reader().anonymous();
         let located = &self.mirrored.located;

@@ -20,8 +20,8 @@ const PREFETCH_UNITS: usize = 1024;
 /// Maximum bytes queued for the disk before new large responses must wait. Clients do not wait for disk writes, so without this
 /// backpressure the queue would keep allocating memory instead of reusing buffers.
 const MAX_BACKLOG_BYTES: u64 = 8 << 20;
-/// Maximum number of bodies queued for the disk before new responses must wait. The value is two of the cache's write batches. A byte limit
-/// alone would admit thousands of small bodies, whose requests and headers would overflow the CPU caches.
+/// Maximum number of bodies queued for the disk before new responses must wait. This many bodies fill two of the cache's write batches. A
+/// byte limit alone would admit thousands of small bodies, whose requests and headers would overflow the CPU caches.
 const MAX_BACKLOG_BODIES: u64 = 512;
 
 /// Timeout for reserving memory for a response. If the disk is the bottleneck, pending writes free some memory within this time.

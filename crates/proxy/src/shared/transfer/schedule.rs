@@ -14,8 +14,8 @@ use super::connection_limit::{ConnectionLimit, FillProgress};
 /// A download gives up on range requests after the origin has throttled this many in a row. A throttled request counts only if the download
 /// had no other request running.
 const MAX_REFUSALS: u32 = 3;
-/// The longest `Retry-After` that a download waits for when it can cheaply give up on range requests instead. That is the case if no slice
-/// has arrived yet, or if an open whole-body response will soon deliver the slices that readers need.
+/// Maximum `Retry-After` to wait for if giving up on range requests would cost little. It costs little if no slice has arrived yet. It also
+/// costs little if the origin is already sending the whole body, and will soon reach the slices that readers need.
 const MAX_RETRY_AFTER_IDLE: Duration = Duration::from_secs(5);
 /// Maximum `Retry-After` to wait for in the middle of a download. It is long because giving up makes each reader contact the origin itself,
 /// where it would be throttled too and fail.
@@ -265,9 +265,9 @@ impl SliceSchedule {
         requests
     }
 
-    /// Whether `reader` starts at slice `index` while the whole-body response is still receiving the previous slice. Such a reader would
-    /// wait for bytes that it does not need. A reader that started earlier has already read the previous slice, even if that slice is not
-    /// yet marked as complete.
+    /// Whether `reader` needs its own range request to avoid waiting for bytes that it does not want. That is the case if its first slice
+    /// is `index`, and the origin's whole-body response is still delivering slice `index - 1`. A reader that started earlier does not
+    /// qualify. It has already read slice `index - 1`, even if that slice is not yet marked as complete.
     fn begins_ahead_of_stream(&self, reader: u64, index: u64) -> bool {
         self.is_stream_receiving()
             && self.interests.get(&reader).is_some_and(|interest| interest.first == index)

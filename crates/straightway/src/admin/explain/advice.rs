@@ -9,7 +9,7 @@ const MIB: u64 = 1 << 20;
 const CACHE_SIZE_FACTOR: u64 = 4;
 const SHARING_WARNING: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
                        paths that are the same for all users.";
-/// A warning appended to a suggested path pattern, because `/a*` also matches `/account`, which may have personal content.
+/// A warning that a suggested path pattern may match too much. For example, `/a*` also matches `/account`, which may have personal content.
 const WILDCARD_WARNING: &str =
     " Check what else its path takes: the star stands for any text without a slash.";
 /// The suggested setting that gives responses a freshness lifetime. `CDN-Cache-Control` overrides `Cache-Control` and `Expires` only for
