@@ -297,8 +297,8 @@ impl Exchange {
         self.parking.may_park() && self.phase() == Phase::Idle
     }
 
-    /// Records that a connection that had freed its buffers while idle is active again. If it was idle for less than [`MAX_BUSY_GAP`], it
-    /// now keeps them between requests. `may_keep` is false if too many connections already hold buffers.
+    /// Records that a parked connection (idle, with its buffers freed) is active again. After a pause shorter than [`MAX_BUSY_GAP`], it
+    /// retains its buffers between requests. If too many connections hold buffers, pass `false` for `may_keep` to prevent that.
     pub(crate) fn on_unparked(&self, may_keep: bool) {
         self.parking
             .set_busy(may_keep && self.had_request() && self.time_in_phase() < MAX_BUSY_GAP);
@@ -510,8 +510,8 @@ impl Exchange {
         }
     }
 
-    /// Marks the connection for closing if a timeout has expired, or if the cache is reclaiming the object being sent and no origin can
-    /// supply the rest. Every timeout is extended by `slack_ms`, the maximum lag of the thread's coarse clock, so that none fires early.
+    /// Marks the connection for closing after a timeout. Also does so if the cache reclaims the object being sent and no origin can supply
+    /// the rest. The thread's coarse clock may lag by `slack_ms`, so that much is added to each timeout to avoid firing early.
     pub(crate) fn check_timeouts(&self, now_ms: u64, slack_ms: u64) {
         if self.cut_reason().is_some() {
             return;
