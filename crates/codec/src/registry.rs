@@ -95,7 +95,8 @@ pub struct Checked<'a> {
     pub payload: &'a [u8],
 }
 
-/// The value of a message: in place, or converted from another version.
+/// A message that has been read. It is either borrowed from the received bytes without copying, or converted from another version of its
+/// type.
 pub enum Read<'a, T: WireType> {
     /// Read in place.
     InPlace(&'a Archived<T>),

@@ -14,8 +14,8 @@ use crate::keep::Keeps;
 
 /// Estimated cache space that the metadata of one file takes in addition to the body.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
-/// Imported files are assigned to members by key hash only if every member has room for this multiple of its share. Otherwise the evictable
-/// files are distributed by capacity.
+/// The headroom that an import needs to assign files to members by key hash. Each member must have room for this many times the bytes that
+/// it would receive. Otherwise, files that are not protected from eviction are distributed by the members' capacity.
 const FREE_SPACE_FACTOR: u64 = 2;
 
 /// Where an import stores one response: the mirror, the path within it, and the form of the response.

@@ -96,8 +96,8 @@ impl Artifacts {
     }
 }
 
-/// Returns the entries that match `request`, oldest first. Also returns the latest other entry whose prefix purge covers the requested
-/// name.
+/// Returns `(matches, wider purge)`. The matches are the entries that match `request`, oldest first. The wider purge is the latest entry
+/// that does not match, but that purged a prefix covering the requested name.
 fn select(
     entries: Vec<HistoryEntry>,
     request: &HistoryRequest,

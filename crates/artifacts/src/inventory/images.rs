@@ -211,9 +211,9 @@ impl ImageKeys<'_> {
         (artifact, seen.into_iter().cloned().collect())
     }
 
-    /// Selects the platforms of an image index whose layers were pulled or are in `recorded`, the digests that the ledger lists for the
-    /// image. A stored manifest alone is not enough, because clients also fetch manifests just to inspect them. If no platform qualifies,
-    /// returns all entries with a stored manifest.
+    /// Selects the platforms of a multi-platform image that were pulled. A platform counts as pulled if its layers are cached or are in
+    /// `recorded`, the digests that the ledger lists for the image. A cached manifest alone is not enough, because clients also fetch
+    /// manifests just to inspect them. If no platform qualifies, returns all entries with a cached manifest.
     fn pulled_parts<'p>(
         &self,
         parts: &'p [ImagePart],

@@ -25,8 +25,8 @@ const MAX_STAGED_CHANGES: usize = 64;
 /// A decoded Raft log entry that concerns the ledger.
 #[derive(Debug, PartialEq)]
 pub(super) enum LogEntry {
-    /// The proposer's ledger copy becomes the cluster's ledger. The value is a random number by which the proposer recognises its own
-    /// entry.
+    /// Creates the cluster's ledger (its list of protected and imported artifacts) from the local ledger of the member that proposed this
+    /// entry. The value is a random number by which that member recognises its own entry.
     Founding(u64),
     /// A fully reassembled change, with the random ID that its log entries share.
     Change(u64, Box<Change>),

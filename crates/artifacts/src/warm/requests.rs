@@ -313,8 +313,8 @@ async fn error_from_reply(node: &dyn Transport, path: &str, reply: NodeReply) ->
     WarmError::Refused { path: shown(path), status, detail, retry_after }
 }
 
-/// Determines the cache outcome from the last `Cache-Status` entry of this cluster that reports one. A member that only relayed the
-/// response reports none, so the outcome then comes from the member that owns the key.
+/// Reads the cache outcome from `Cache-Status`. Each cluster member that handled the response adds an entry, and the last of these entries
+/// with an outcome wins. A member that only relayed the response reports no outcome, so the entry of the key's owner is used.
 fn parse_cache_outcome(headers: &HeaderMap) -> CacheOutcome {
     let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
     let entries = lines.flat_map(|line| line.split(',')).rev();

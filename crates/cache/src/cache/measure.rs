@@ -5,9 +5,8 @@ use crate::cache::RawDiskCache;
 use crate::list::measure::measure;
 
 impl RawDiskCache {
-    /// Estimates the working set, as the live bytes of all segments that had a hit within the last `time`. A segment is the unit of
-    /// eviction, so it counts as a whole. Segments of objects that are protected from eviction are excluded, because [`Self::kept_bytes`]
-    /// counts them. Scans all segments.
+    /// Estimates the working set in bytes, by scanning all segments (the units of eviction). If a segment had a hit within the last `time`,
+    /// all its live bytes count. Segments that hold eviction-protected objects are skipped, because [`Self::kept_bytes`] counts them.
     #[doc(hidden)]
     pub fn bytes_hit_within(&self, time: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;

@@ -16,11 +16,12 @@ const HEAD_BYTES: usize = 8 + 8 + 8 + 8 + 2;
 pub(crate) enum JournalRecord {
     /// Points a key to newly written data at `location`.
     Insert { hash: u64, location: Location, extent_units: u64 },
-    /// Points a key to the copy at `to`, if the key still points to `from`.
+    /// An object was moved within the cache file. Points its key to the new location `to`, but only if the key still points to `from`.
     Move { hash: u64, from: Location, to: Location, extent_units: u64 },
     /// A key is removed.
     Remove { hash: u64 },
-    /// A segment was opened for writing, or was extended by more regions.
+    /// A segment was opened for writing, or was extended. A segment is a run of regions (fixed-size units of the cache file) that is filled
+    /// and freed as a whole.
     SegmentOpen { seq: u64, first_region: u32, regions: u32, class: u8 },
     /// A segment was freed, which invalidates all index entries that point into it.
     SegmentFree { seq: u64, first_region: u32 },

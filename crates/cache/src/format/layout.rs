@@ -39,8 +39,8 @@ pub(crate) const SEGMENTS_PER_PAGE: u64 = 96;
 /// The mean object size assumed if none is configured. A checkpoint then has room for `file size / SMALLEST_MEAN_BYTES` index entries, up
 /// to [`SMALL_OBJECT_ENTRY_CAP`].
 const SMALLEST_MEAN_BYTES: u64 = 660;
-/// The most index entries that a file gets by default on the assumption of tiny objects (`size / SMALLEST_MEAN_BYTES`). A large file can
-/// exceed this cap, because it always gets at least `1.25 * size / USUAL_MEAN_BYTES` entries.
+/// Caps the default number of index entries, `size / SMALLEST_MEAN_BYTES`, which assumes tiny objects. Regardless of this cap, a file gets
+/// at least `1.25 * size / USUAL_MEAN_BYTES` entries.
 const SMALL_OBJECT_ENTRY_CAP: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
@@ -84,8 +84,8 @@ impl FileLayout {
             .map(Self::aligned_to_folios)
     }
 
-    /// Aligns the data area to [`FOLIO_BYTES`], so that no huge page of the page cache spans two regions. Does nothing if regions are
-    /// smaller than a huge page, or if the last region would no longer fit.
+    /// Aligns the data area to [`FOLIO_BYTES`], so that no huge page of the page cache spans two regions (the file's allocation units).
+    /// Does nothing if regions are smaller than a huge page, or if the last region would no longer fit.
     fn aligned_to_folios(self) -> Self {
         let data_offset = self.data_offset.next_multiple_of(FOLIO_BYTES);
         let fits = self.region_size >= FOLIO_BYTES && data_offset + self.capacity() <= self.size;
@@ -181,8 +181,8 @@ impl FileLayout {
         Ok(grown)
     }
 
-    /// The maximum size to which the file can grow. A larger file has more segments to list in its checkpoints, whose size is fixed. That
-    /// list may use at most a quarter of a checkpoint, and must leave a page for index entries.
+    /// The maximum size to which the file can grow. The limit comes from checkpoints, which have a fixed size but must list all of the
+    /// file's segments. The segment list may use at most a quarter of a checkpoint, and must leave a page for index entries.
     pub(crate) fn max_size(&self) -> u64 {
         let blocks = u64::from(self.checkpoint_blocks);
         let pages = (blocks / 4).min(blocks.saturating_sub(u64::from(self.rule_blocks) + 2));

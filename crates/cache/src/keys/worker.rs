@@ -63,11 +63,11 @@ pub(super) struct KeyIndexWorker<'a> {
     blobs: &'a dyn BlobStore,
     objects: &'a dyn ObjectLookup,
     merging: Option<Merging<'a>>,
-    /// Whether a merge has dropped the keys of removed objects. If so, the removals must be made durable before the manifest is written,
-    /// because a crash could otherwise restore an object that the key index lacks.
+    /// Whether a merge has dropped the keys of removed objects. If so, those removals must be made durable before the key index's manifest
+    /// is written. Otherwise a crash could undo a removal, and the restored object would be missing from the key index.
     is_unsettled: bool,
-    /// Prevents [`next_merge`] from repeating a useless merge of all sorted runs. If the last such merge removed less than a quarter of the
-    /// entries, this is the number that remained. Otherwise it is 0.
+    /// The number of entries left after the last merge of all sorted runs, if that merge was not worthwhile, and 0 otherwise. A merge is
+    /// worthwhile if it removes at least a quarter of the entries. [`next_merge`] uses this value to avoid repeating a useless merge.
     fruitless: u64,
 }
 

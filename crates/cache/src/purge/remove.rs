@@ -46,7 +46,8 @@ pub(crate) async fn remove_if(
     Ok(live && committed.previous.is_some())
 }
 
-/// Removes the object for `key`, and makes the key's running uploads fail. Returns whether an object visible in listings existed.
+/// Removes the object for `key`, and fails any uploads to that key that are in progress. Returns `true` if it removed an object that a
+/// listing would have shown.
 pub(super) async fn purge_key(purging: &PurgeContext, key: String) -> Result<bool, CacheError> {
     check_key(&key)?;
     let hash = purging.catalog.hash(&key);

@@ -147,7 +147,7 @@ impl Object {
         Some(FileRange { offset: body + wanted.start, len: wanted.end - wanted.start })
     }
 
-    /// Translates a body range to a file range. Returns `None` if the range spans several parts.
+    /// Returns where the bytes in `range` of a multi-part body are stored in the cache file. Returns `None` if `range` spans several parts.
     pub(crate) fn file_range_in_part(
         &self,
         divided: DividedBody,
@@ -246,7 +246,8 @@ impl Object {
         Ok(())
     }
 
-    /// Opens the body part that contains the start of the file range `range`, if there is such a part. Blocks.
+    /// Opens the part of a multi-part body that is stored where `range` starts in the cache file. Returns `None` if no part is stored
+    /// there. Blocks.
     pub(crate) fn open_part_containing(
         &self,
         range: FileRange,

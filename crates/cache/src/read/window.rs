@@ -28,7 +28,8 @@ struct Piece {
 }
 
 impl Piece {
-    /// The part's body length, rounded down to whole blocks. The remaining bytes share a block with the checksums.
+    /// The length of the body part that this piece belongs to, rounded down to whole disk blocks. The part's remaining bytes are stored in
+    /// the block where its checksums begin.
     fn aligned_len(&self) -> usize {
         self.part_len / BLOCK * BLOCK
     }
@@ -91,8 +92,9 @@ impl Object {
         self.pieces(divided, range).map(piece).collect()
     }
 
-    /// Finishes reading `piece` into `bytes` and verifies the result. `around` holds the part's header, its last partial block and its
-    /// checksums; any wanted bytes of that block are copied into `bytes`. Returns `false` if the part is damaged.
+    /// Completes and verifies the read of `piece`, a range within one body part. Whole disk blocks are already in `bytes`. The scratch
+    /// buffer `around` holds the part's header, its unaligned tail and its checksums. If the range includes the tail, this copies the tail
+    /// into `bytes`. Returns `false` if the part is damaged.
     fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], around: &[u8]) -> bool {
         let (header, end) = around.split_at(BLOCK);
         let (last, trailer) = end.split_at(piece.part_len - piece.aligned_len());

@@ -58,8 +58,8 @@ pub(crate) struct KeepTable {
     by_name: SharedSet<Arc<KeepEntry>>,
     stem_bytes: SharedSet<StemValue>,
     stem_ends: SharedSet<StemValue>,
-    /// The expiry time and on-disk slot number of each keep that protects at least one key prefix. Used to find when the last protection
-    /// ends.
+    /// `(expiry time, on-disk slot)` of each keep (eviction exemption) that lists at least one key prefix. The last element tells when all
+    /// protection ends.
     protecting: SharedSet<(u64, u32)>,
     keep_count: u64,
     stem_count: u64,
@@ -96,8 +96,9 @@ pub(crate) struct KeepEntry {
     stems: Box<[(u64, u64)]>,
 }
 
-/// A value that the keep stored in `slot` sets for the key prefix with hash `hash`. The value is a size or an expiry time, depending on the
-/// containing set. If several keeps share the prefix, the largest value applies.
+/// The size or the expiry time that one keep (eviction exemption) sets for one key prefix. `hash` identifies the prefix, and `slot`
+/// identifies the keep. Sizes and expiry times are stored in separate sets. If several keeps list the same prefix, the largest value
+/// applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct StemValue {
     hash: u64,
@@ -147,8 +148,8 @@ impl ActiveKeeps {
     }
 }
 
-/// Returns how many bytes per region may be exempted from eviction, normally three quarters of the region. Small regions allow less,
-/// because the fixed-size parts of large bodies leave more of their space unused.
+/// Returns how many bytes of each region (the cache file's allocation unit) may be exempted from eviction. This is normally three quarters.
+/// The share is lower for small regions, because large bodies are stored in fixed-size parts, which leave more of a small region unused.
 fn keepable_in_region(layout: &FileLayout) -> u64 {
     let region = layout.region_size;
     (part::bytes_in_region(region) + region / 16).min(region) / 4 * 3
@@ -174,8 +175,9 @@ impl KeepLimits {
         Footprint { bytes: padded.max(len) + HEADER_BYTES, entries: parts + 1 }
     }
 
-    /// Checks that the proposed keep table `next` is within the limits. Disk space and index entries may be over their limits if they are
-    /// no higher than in the current table, `before`. `most_bytes` replaces the disk space limit if it is larger.
+    /// Checks that `next`, a proposed table of keeps (eviction exemptions), is within the limits. If the current table `before` already
+    /// exceeds the limit on disk space or index entries, `next` may use as much as `before`. The caller can raise the disk space limit to
+    /// `most_bytes`.
     pub(crate) fn check(
         &self,
         next: &KeepTable,
@@ -263,7 +265,8 @@ impl KeepTable {
         self.stem_count += entry.stems.len() as u64;
     }
 
-    /// Makes an inserted keep findable by name. Removes and returns the previous keep of that name, if any.
+    /// Adds a keep (eviction exemption) that is already in the table to the index by name. If another keep has the same name, removes and
+    /// returns that keep.
     pub(crate) fn commit(
         &mut self,
         entry: &Arc<KeepEntry>,

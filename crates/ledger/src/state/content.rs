@@ -59,7 +59,8 @@ impl Content {
         from_first.map_while(move |((other, name), _)| (other == repository).then_some(name))
     }
 
-    /// Returns the versions from `mirror`, and the groups of kept paths under its cache key prefix. Scans all items.
+    /// Returns the ledger items that belong to `mirror`, by scanning all items. An item is an artifact version or a group of
+    /// eviction-protected paths. A group belongs to the mirror if one of its keys starts with the mirror's cache key prefix.
     pub(crate) fn items_at<'a>(&'a self, mirror: &'a MirrorId) -> impl Iterator<Item = &'a Item> {
         let is_at_mirror = move |(id, item): &(&ItemId, &Item)| match id.repository() {
             Some(repository) => repository.mirror == *mirror,

@@ -16,7 +16,7 @@ pub struct TagEntry {
     /// The signature manifest's digest, if the tag points to a signature of the version rather than to the version itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Text>,
-    /// The cache key prefixes of the requests that resolve this tag. Purging any of them removes the tag.
+    /// The cache key prefixes of the responses that map this tag to a version. Purging any of these prefixes also removes the tag.
     pub keys: BTreeSet<Text>,
     /// When the tag was set, in milliseconds since the Unix epoch. Used to decide whether this entry or the last upstream response is
     /// newer. It does not determine the order of the entries.

@@ -64,8 +64,8 @@ impl Rewriter {
         Self { syntax, map }
     }
 
-    /// Makes the rewriter leave an entry of a JSON file listing unchanged if its `size` field exceeds `limit`. Has no effect if `limit` is
-    /// `None`.
+    /// Exempts large files from rewriting. In a JSON file listing, entries whose `size` field exceeds `limit` stay unchanged. Has no effect
+    /// if `limit` is `None`.
     #[must_use]
     pub fn sparing_above(self, limit: Option<u64>) -> Self {
         let syntax = match (self.syntax, limit) {

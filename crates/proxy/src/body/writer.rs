@@ -105,8 +105,8 @@ impl BodyWriter {
         Self { shared, publisher, following, writer, guard, fallback, memory, seen: None }
     }
 
-    /// Identifies the stored response that this body replaces by `seen`, the time at which it was received. If the key is kept (protected
-    /// from eviction), an error response may overwrite that response but not a newer successful one.
+    /// Records which stored response this body replaces. `seen` is the time at which that response was received. This matters for a key
+    /// that is protected from eviction: an error response must not overwrite a successful response that is newer than `seen`.
     pub(crate) fn replacing(self, seen: Option<Timestamp>) -> Self {
         Self { seen, ..self }
     }
@@ -144,8 +144,8 @@ impl BodyWriter {
         (rest, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
     }
 
-    /// Receives the body and stores it, unless it is longer than `left` bytes. `is_for_client` is true if a client's request caused the
-    /// fetch. A body of unknown length is then abandoned once it has no readers.
+    /// Receives the body, and stores it if it is at most `left` bytes long. `is_for_client` is true if a client's request caused the fetch.
+    /// If such a fetch has an unknown length, it is abandoned once it has no readers.
     async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
         let Self { shared, publisher, following, writer, guard, fallback, mut memory, seen } = self;
         let OriginFallback { bodies, request, .. } = &fallback;
@@ -219,8 +219,8 @@ impl BodyWriter {
     }
 }
 
-/// Pins a received body in the cache, so that slow readers can finish even after a purge, when the origin usually no longer has the same
-/// bytes. The returned future holds the pins until the readers are gone or the cache needs the space.
+/// Pins a received body in the cache, so that slow readers can finish even after a purge. They usually could not get the rest from the
+/// origin, whose content has changed by then. The returned future holds the pins until the readers are gone or the cache needs the space.
 fn pin_for_readers(
     following: &Following,
     arrival: Arc<Arrival>,
@@ -261,7 +261,8 @@ struct Received {
     from: usize,
     /// Whether the next read goes into another buffer.
     is_full: bool,
-    /// Whether all bytes so far came from a cluster member that verified the body's digest, and matched that member's checksums.
+    /// Whether another cluster member vouches for all bytes so far. This means that the member verified the body's digest, and that the
+    /// bytes received from it match its checksums.
     is_vouched: bool,
 }
 
@@ -446,9 +447,9 @@ impl Sink<Received> for Storing<'_> {
     }
 }
 
-/// Commits a response whose key is kept (protected from eviction), and removes the previous response's slices, which eviction would never
-/// free. An error response is not committed if a successful one was stored since the request's lookup. `seen` is when the response found by
-/// that lookup was received.
+/// Commits a response whose key is protected from eviction. Also removes the previous response's slices, because eviction would never free
+/// them. `seen` is the receive time of the response that this request found in the cache. If a successful response was stored since that
+/// lookup, an error response does not overwrite it.
 async fn finish_kept(
     writer: TimedWriter,
     own_key: &str,

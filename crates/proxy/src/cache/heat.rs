@@ -13,8 +13,8 @@ pub(crate) const SMALL_BYTES: u64 = 16 * 1024;
 /// The number of recent relays of a response after which the next request stores a local copy. A lower value would waste space, because
 /// many responses are requested only twice.
 const HOT_RELAY_COUNT: f64 = 2.0;
-/// Sets the length of the periods in which relays are counted. A period ends after `cache capacity / PERIODS_PER_CAPACITY` bytes have been
-/// relayed.
+/// Responses relayed from other members are counted in periods, which are measured in bytes. A period ends after
+/// `cache capacity / PERIODS_PER_CAPACITY` bytes have been relayed.
 const PERIODS_PER_CAPACITY: u64 = 8;
 /// Maximum number of keys whose relays are counted in one period. Reaching it starts a new period, which limits the tables of the current
 /// and the previous period to 1.1 MiB together.
@@ -58,8 +58,8 @@ impl RelayHeat {
         self.add_relay_count(key, complete_len.map_or(0.0, share), len);
     }
 
-    /// Whether a body of `len` bytes is so large that only concurrent requests justify a local copy. Copying such a body evicts many other
-    /// responses.
+    /// Whether a body of `len` bytes counts as large. A local copy of a large body evicts many other responses, so this member makes one
+    /// only if several clients request the body at the same time.
     pub(crate) fn is_large(&self, len: u64) -> bool {
         len > self.period_bytes
     }

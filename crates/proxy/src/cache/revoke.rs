@@ -13,13 +13,13 @@ use crate::records::Revocation;
 const MAX_KEYS: usize = 16 * 1024;
 /// Maximum number of keys purged concurrently.
 const MAX_CONCURRENT_PURGES: usize = 32;
-/// Minimum interval between two durable records of the same access revocation, if it matched no local response. Such a revocation is still
-/// recorded because an offline member or disk may hold matching responses.
+/// Minimum interval before the same access revocation is recorded durably again. Applies only to revocations that match no response on this
+/// node. Those are recorded because an offline member or disk may have matching responses.
 const UNMATCHED_REVOKE_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
-    /// Removes the responses under `key` because the origin no longer serves them. `ends_login` is true if the cause is that a user lost
-    /// access.
+    /// Removes the responses under `key` because the origin no longer serves them. Set `ends_login` if the cause is that a user lost
+    /// access. If the key is protected from eviction, `ends_login` also removes its responses from the other members.
     pub(crate) async fn invalidate_stale(&self, key: &str, ends_login: bool) {
         if ends_login && self.store.is_kept_anywhere(key) {
             let keys = Revocation { prefixes: vec![key.to_owned()], ends: vec![key.to_owned()] };
@@ -28,8 +28,8 @@ impl HttpCache {
         Box::pin(self.store.remove(key)).await;
     }
 
-    /// Removes a user's responses on all members. A revocation that matches no key is recorded durably only if an offline member or disk
-    /// might have matching keys.
+    /// Revokes a user's access by removing their cached responses on all members. An offline member or disk may also have such responses.
+    /// If one is offline, the revocation is recorded durably even when no key on this node matches.
     pub(crate) async fn revoke(&self, keys: Revocation) {
         let has_found = self.revoke_here(&keys).await;
         let members = self.origins.members.as_ref();

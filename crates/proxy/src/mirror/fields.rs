@@ -26,7 +26,8 @@ pub(super) const CONTENT_HEADERS: [&str; 8] = [
     "etag",
     "last-modified",
 ];
-/// The headers stored only from the origin's own responses, not from redirect targets. The preset may list more.
+/// Headers that are stored only if the origin itself sent them, rather than a server that it redirected to. The mirror's preset (its rules
+/// for one kind of service) may list more.
 const ORIGIN_ONLY_HEADERS: [&str; 2] = ["link", "www-authenticate"];
 const TAG_HEADERS: [&str; 3] = ["cache-tag", "surrogate-key", "xkey"];
 /// The headers stored with a body that several URLs or users share. They reveal nothing about the request that fetched the body.
@@ -39,7 +40,8 @@ const ARCHIVE_EXTENSIONS: [&str; 16] = [
     "xz", "zip", "zst",
 ];
 
-/// A response with less remaining freshness than this may be stale on arrival, so it gets an explicit `stale-if-error` to remain storable.
+/// The remaining freshness below which a response may already be stale when it arrives. Such a response is given an explicit
+/// `stale-if-error` directive, so that the cache still stores it.
 const SHORT_FRESHNESS: Duration = Duration::from_secs(30);
 
 /// Selects the response headers to store, and sets `Cache-Control` to the lifetime for this kind of resource.
@@ -124,8 +126,8 @@ pub(super) fn set_lifetime(
     set_header(fields, CACHE_CONTROL, directives);
 }
 
-/// The lifetime of a service's response, and the `Age` in seconds that counts against it. `None` if the response must
-/// not be stored.
+/// Returns `(freshness lifetime, age)` for an upstream response, or `None` if it must not be stored. The age comes from the `Age` header,
+/// and is the number of seconds of the lifetime that have already passed.
 fn lifetime(
     policy: &Policy,
     mirrored: &MirrorRequest,
@@ -179,8 +181,8 @@ pub(super) fn is_signed(located: &LocatedResource) -> bool {
     located.place.query.as_deref().is_some_and(looks_signed)
 }
 
-/// Returns the digest from a redirect target that sends the service's own headers. This happens when the origin is a third-party mirror
-/// that redirects to the real hub.
+/// Returns the file's digest when the origin is a third-party mirror that redirects to the real hub. The digest comes from the first
+/// redirect target whose response has headers specific to the service.
 pub(super) fn relayed_digest(preset: &dyn Preset, followed: &FollowedResponse) -> Option<Digest> {
     let of_preset = preset.about().kept_headers;
     let is_of_service =

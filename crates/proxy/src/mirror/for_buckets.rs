@@ -59,8 +59,8 @@ impl MirrorService {
         Ok((files.map_or_else(|| head.map(|()| bytes), response_with), result))
     }
 
-    /// Returns the key under which the requested file list is cached in memory. Returns `None` if the request has hub credentials, or is
-    /// not for the file list of a commit that has an artifact record.
+    /// Returns the key under which a model's file list is cached in memory. The request must be for the file list of a commit, the node
+    /// must have an artifact record for that commit, and the request must have no hub credentials. Otherwise returns `None`.
     async fn recorded_list_key(self: &Arc<Self>, client: &ProxyRequest) -> Option<u64> {
         if client.method != Method::GET || client.headers.contains_key(AUTHORIZATION) {
             return None;

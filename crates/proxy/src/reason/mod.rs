@@ -90,7 +90,7 @@ reasons! {
     Unusable = "unusable",
     /// The origin has failed.
     OriginError = "origin-error",
-    /// The rules `allow` and `deny` of a mirror refuse the request.
+    /// The mirror's `allow` and `deny` rules reject the request.
     Denied = "denied",
 }
 

@@ -85,8 +85,8 @@ pub struct ProxyRequest {
     /// Whether the request may be served only from cached slices that have passed the digest check. Set if the requester does not verify
     /// the bytes itself.
     pub(crate) needs_verified: bool,
-    /// Whether a member will read and verify the whole body before this ranged download completes. If so, this range request need not
-    /// trigger hashing of the body.
+    /// Whether this range request can skip hashing the body. Set if the request is part of a download during which a cluster member reads
+    /// and verifies the whole body anyway.
     pub(crate) precedes_whole: bool,
     /// The mirror that handles a cache miss for this request. If `None`, a miss goes directly to the route's origins.
     origin: Option<Arc<dyn StepOrigin>>,
@@ -202,7 +202,8 @@ impl ProxyRequest {
         )
     }
 
-    /// Builds one of a mirror's cache requests on behalf of this client. `at` is the resource's path on this node.
+    /// Builds an internal request that a mirror sends through the cache while it serves this client. `at` is the resource's path on this
+    /// node, and `origin` handles a cache miss.
     pub(crate) fn for_mirror(
         &self,
         at: PathAndQuery,
@@ -330,8 +331,8 @@ impl ProxyRequest {
         redacted(url.split('?').next().unwrap_or(url))
     }
 
-    /// The request's scheme and host, such as `http://cache:8080`. Cached links use this address, and any public address is substituted
-    /// only when the response is sent.
+    /// The node's base URL according to this request, such as `http://cache:8080`. Links in cached documents are stored with this URL. If
+    /// the node has a public address, that address replaces the URL when the response is sent.
     pub(crate) fn node_url(&self) -> String {
         let host =
             self.original.host.to_str().ok().filter(|host| {
@@ -372,7 +373,8 @@ impl ProxyRequest {
         self.policy().select(self.origin_headers_for(head), &[head]).is_some()
     }
 
-    /// Returns a request head for matching against the cached response `head`. May omit origin headers that cannot affect the match.
+    /// Returns this request's method, URI and headers, for matching against the cached response `head`. Headers that the node would add for
+    /// the origin may be omitted if they cannot affect the match.
     pub(crate) fn head_for(&self, head: &Stored) -> RequestHead<'_> {
         self.client_head().sent_as(self.origin_headers_for(head))
     }
@@ -458,8 +460,9 @@ impl ProxyRequest {
         fields::add_forwarded(fields, &from);
     }
 
-    /// Whether the client's `Host` cannot poison the cache, because it is a listen address or part of the cache key. Requests such as
-    /// `POST` always pass that host to the origin, which may echo it in the response.
+    /// Whether the client's `Host` is safe from cache poisoning. It is safe if it is one of the node's listen addresses, or if it is part
+    /// of the cache key. The check is needed because requests such as `POST` always pass the host to the origin, which may echo it in the
+    /// response.
     pub(crate) fn has_trusted_host(&self) -> bool {
         self.client.names_listener
             || fields::is_host_in_key(&self.original.host, &self.route.settings)

@@ -30,16 +30,17 @@ pub(crate) struct LocatedResource {
     pub(crate) resource: Resource,
     /// The resource's normalized host, path and query.
     pub(crate) place: Place,
-    /// The origin request target. Its path and query keep the client's encoding, because a signature may cover them. Its key is the
-    /// normalized URL, to which cache entries may append a `#` suffix.
+    /// The request target for the origin, and the cache key. The path and query keep the client's encoding, because a signature may cover
+    /// them. The cache key is the normalized URL. The resource's entries are stored under that key or under `key#suffix`.
     pub(crate) target: Target,
     /// The cache key prefix of the upstream service. Bodies that are cached by digest are stored under this prefix.
     pub(crate) root: String,
-    /// The resource's full URL, if the request path selects an upstream host. `None` for the route's origin.
+    /// The resource's full URL, if the request path names an upstream host other than the route's origin. `None` if the resource is on the
+    /// route's origin.
     pub(crate) elsewhere: Option<Uri>,
-    /// Whether the file may be fetched from the host in `elsewhere` only if the origin's index links to it.
+    /// If `true`, the origin's package index must link to the file before the node may fetch it from the other host (`elsewhere`).
     pub(crate) needs_link: bool,
-    /// The path and key before normalization, if they differ from `place`.
+    /// The path and cache key as the client wrote them. `None` if the normalized form in `place` is used instead.
     pub(crate) spelled: Option<Box<ClientSpelling>>,
     /// Whether the origin might have the resource under another spelling of its name. If so, a 404 is not cached.
     pub(crate) is_ambiguous: bool,
@@ -64,7 +65,8 @@ impl LocatedResource {
         if self.elsewhere.is_some() { key.into() } else { route.url_of(key) }
     }
 
-    /// Attaches the resource's index entry. For a signed link, also replaces the query in the cache key with `listing.link_id`.
+    /// Attaches `listing`, the package index's entry for this file. If the index links to the file with a signed URL, also changes the
+    /// cache key from `URL?QUERY` to `URL#link-ID`, where `ID` is `listing.link_id`.
     pub(crate) fn set_listing(&mut self, listing: FileListing) {
         if let Some((id, (url, _))) = listing.link_id.as_ref().zip(self.target.key.split_once('?'))
         {
@@ -88,8 +90,8 @@ impl RouteSettings {
         format!("https://{}.invalid", preset.about().name).parse()
     }
 
-    /// Derives a unique placeholder origin from the route's path, if the mirror has no origin URL and is not at its default path. Cache
-    /// keys contain the origin, so the mirror would otherwise share entries with the one at the default path.
+    /// Gives a mirror without an origin URL its own placeholder origin, derived from the route's path. Cache keys contain the origin, so
+    /// mirrors with the same placeholder would share entries. A mirror at its default path keeps the default placeholder.
     pub(super) fn make_placeholder_unique(&mut self) {
         let Some(about) = self
             .mirror
@@ -181,7 +183,8 @@ impl Routes {
 }
 
 impl Route {
-    /// Returns the cache key to purge for this request target. For a mirror, keys of the form `key#suffix` belong to the same resource.
+    /// Returns the cache key to purge for this request target. A mirror may store more entries for the same resource, under the returned
+    /// key followed by `#` and a suffix.
     pub fn key(&self, host: &str, uri: &Uri) -> String {
         match self.locate(uri, "") {
             MirrorRouting::Cached(located) => located.target.key,
@@ -273,7 +276,8 @@ impl Route {
         Some(MirrorRouting::Cached(Box::new(located)))
     }
 
-    /// If `place` names one of the route's origins by host and path, clears its host and makes its path relative to that origin.
+    /// A request path can name an upstream host explicitly. If the host and path in `place` lie under one of the route's own origins, this
+    /// clears the host and makes the path relative to that origin.
     pub(super) fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
         let below = place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
             let scheme = self.scheme_of(&host.parse().ok()?);
@@ -286,8 +290,8 @@ impl Route {
         }
     }
 
-    /// Whether clients may read arbitrary pages under the origin URL. If the route has its own credentials, this requires the configured
-    /// URL to include a folder.
+    /// Whether clients may read arbitrary pages under the origin URL. Always true for a route without credentials. A route that has
+    /// credentials for the origin allows it only if the configured URL includes a folder.
     fn allows_all_pages(&self, mirror: &MirrorSettings) -> bool {
         let named = mirror.origin_path.trim_end_matches('/');
         self.settings.credentials.is_none()

@@ -121,7 +121,8 @@ pub struct Route {
     /// The cache key prefix, made of the scheme, origin address and `Host`. If the route forwards the client's `Host`, that part is
     /// appended per request.
     key_start: String,
-    /// The former origin and path that a mirror still uses in its cache keys after a configuration change.
+    /// The origin and path that a mirror had before a configuration change. The mirror still builds its cache keys from them, so that it
+    /// finds the responses cached before the change.
     inherited_keys: Option<MirrorKeys>,
     /// The servers that clients were sent to directly, bypassing the node. Recorded so that each causes only one warning.
     bypassed: parking_lot::Mutex<Vec<String>>,
@@ -190,8 +191,8 @@ impl Routes {
         Self { all, number, longest_path, by_path, names }
     }
 
-    /// Whether applying `keys` would leave every route's cache keys unchanged. `keys[i]` holds the saved cache key prefixes for route `i`,
-    /// if any.
+    /// Whether the routes already use the saved cache key prefixes in `keys`, so that applying them would change nothing. `keys[i]` belongs
+    /// to route `i`, and is `None` if no prefixes were saved for it.
     pub(crate) fn have_keys(&self, keys: &[Option<MirrorKeys>]) -> bool {
         self.all
             .iter()
@@ -416,8 +417,9 @@ impl Route {
         path.get(route_path.strip_suffix('/').unwrap_or(route_path).len()..).unwrap_or_default()
     }
 
-    /// Whether `path` continues the route's prefix without a slash, such as `/filesa` for `/files`. Only applies to routes that map their
-    /// prefix to a folder at the origin. There, such a path could bypass the access rules for `/files/a`, or reach a sibling of the folder.
+    /// Whether the slash after the route's prefix is missing, as in `/filesa` for the route `/files`. If the route maps its prefix to a
+    /// folder at the origin, such a path could bypass the access rules for `/files/a`, or reach a sibling folder. For other routes, the
+    /// result is always `false`.
     fn lacks_slash_after_prefix(&self, path: &str) -> bool {
         let rest = self.strip_prefix(path);
         if rest.is_empty() || rest.starts_with('/') || self.settings.path.is_empty() {
@@ -430,8 +432,8 @@ impl Route {
         !has_slash && self.rewrites_path_prefix()
     }
 
-    /// Whether `path` stays inside each origin's base path, however the origin resolves it. A path that leaves through `..` and comes back
-    /// is rejected too, because access was checked for a different path than it resolves to.
+    /// Whether `path` stays inside each origin's base path, no matter how the origin resolves it. A path that leaves and comes back, such
+    /// as `../base/a`, also gives `false`. Access was checked for the path as written, but the origin would serve a different path.
     fn stays_inside_base_path(&self, path: &str) -> bool {
         !self.rewrites_path_prefix()
             || reading::all(self.strip_prefix(path)).all(|read| !read.climbs)

@@ -23,11 +23,11 @@ use crate::redact::redacted;
 
 /// The URL schemes with which the cache key of an origin response can start.
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
-/// Maximum number of failed prefix and tag purges awaiting a retry, because the cache can remember only a limited number. Beyond it, the
-/// store discards all responses that are not protected from eviction.
+/// Maximum number of failed prefix and tag purges that may await a retry. The cache can remember only a limited number of them. If more
+/// purges fail, the store discards all responses except those protected from eviction.
 const MAX_FAILURES: usize = 512;
-/// How long a failed cluster purge waits for the marker file that records the failure across a restart. During the wait, the member applies
-/// no Raft log entries, and loses its lease to serve cached responses.
+/// The timeout for writing the marker file after a cluster purge has failed. The marker file lets the node remember the failure after a
+/// restart. While the member waits for the write, it applies no Raft log entries, and loses its lease to serve cached responses.
 const MARKER_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl ResponseStore {
@@ -84,8 +84,8 @@ impl ResponseStore {
         }
     }
 
-    /// Applies a cluster-wide purge to the cached responses. Once this returns, they are no longer served. The purge survives a restart,
-    /// unless neither the cache nor the marker file for failed purges can be written.
+    /// Applies a cluster-wide purge to the cached responses. Once this returns, they are no longer served. If the cache cannot write the
+    /// purge to disk, a marker file records the failure. A restart can undo the purge only if both writes fail.
     pub fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let varied = match what {
@@ -115,9 +115,9 @@ impl ResponseStore {
         })
     }
 
-    /// Purges all responses, because this member has skipped purges, for example by installing a Raft snapshot. If the member has kept
-    /// (eviction-protected) content, the store is marked as unsafe to serve instead ([`Self::missed_purges`]). Errors and timeouts are only
-    /// logged.
+    /// Handles purges that this member has missed, for example because it installed a Raft snapshot. Normally this purges all responses. If
+    /// the member has content that is protected from eviction, it instead marks the responses as unsafe to serve ([`Self::missed_purges`]).
+    /// Errors and timeouts are only logged.
     pub async fn skip_purges(&self, why: MissedPurges) {
         if !self.has_keeps() {
             return self.purge(&Purge::All).await;
@@ -140,8 +140,8 @@ impl ResponseStore {
         self.start_purges(narrow_to_responses(&Purge::All)).await
     }
 
-    /// Removes all responses under `key`, because a request has modified the resource at the origin. The removal survives a restart, unless
-    /// neither the cache nor the marker file for failed purges can be written.
+    /// Removes all responses under `key`, because a request has modified the resource at the origin. If the cache cannot write the removal
+    /// to disk, a marker file records the failure. A restart can undo the removal only if both writes fail.
     pub(crate) async fn invalidate(&self, key: &str) {
         if self.remove(key).await {
             // The tombstone is best effort. Without it, a disk that comes back online may serve the old response until it is stale.
@@ -176,7 +176,8 @@ impl ResponseStore {
         removed.inspect_err(hidden).is_ok()
     }
 
-    /// Removes the slices of `body`. Also removes its response entry, unless another response has replaced that entry.
+    /// Removes a body that is cached in slices. Also removes the entry with its status and headers, unless another response has replaced
+    /// that entry.
     pub(crate) async fn remove_sliced(&self, body: &SlicedBody) {
         let turn = self.lock_head_key(body).await;
         if self.has_head_of(body).await {
@@ -186,8 +187,8 @@ impl ResponseStore {
         self.discard_slices(body, 0..body.slice_count()).await;
     }
 
-    /// Removes the response entry of an incomplete `body` whose missing slices the origin no longer serves. A kept (eviction-protected)
-    /// body stays if another task has since completed it or spread it across members.
+    /// Gives up on a partly cached `body` because the origin no longer serves the missing slices. Removes the entry with its status and
+    /// headers. The exception is an eviction-protected body that another task has since completed or spread across members.
     pub(crate) async fn give_up_body(&self, body: &SlicedBody) {
         let _turn = self.lock_head_key(body).await;
         if self.has_head_of(body).await
@@ -211,7 +212,8 @@ impl ResponseStore {
         })
     }
 
-    /// Starts every purge, even if one fails. A failed purge still hides its responses, but only if it was attempted.
+    /// Starts every purge, even if one fails. None may be skipped, because attempting a purge hides the matching responses even if the
+    /// attempt fails.
     async fn start_purges(&self, purges: Vec<Purge>) -> Result<(), CacheError> {
         let results = join_all(purges.into_iter().map(|purge| self.cache.start_purge(purge))).await;
         // Ignore errors about an invalid key or tag. No response can have one, so there is nothing to purge.

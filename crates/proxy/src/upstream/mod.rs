@@ -104,8 +104,8 @@ impl OriginClient {
         Self { pool: self.members.clone(), members: self.members.clone(), member: Some(member) }
     }
 
-    /// Applies a new configuration, with `tls` as the default TLS settings. Drops all pooled connections, except plain HTTP connections
-    /// with default settings to origins that `routes` still use.
+    /// Applies a new configuration, with `tls` as the default TLS settings. A pooled connection stays open only if it is plain HTTP, has
+    /// default settings, and leads to an origin that `routes` still use.
     pub fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         self.pool.reconfigure(routes, tls);
         self.members.reconfigure(&[], tls);
@@ -126,9 +126,10 @@ impl OriginClient {
     /// The request's URI and `Host` must be those for the route's first origin. They are rewritten for the other origins. A bodyless `GET`
     /// or `HEAD` is retried if a pooled connection turns out to be closed.
     ///
-    /// An unreachable origin is skipped for a few seconds, unless no other origin responds. Once a request may have reached an origin, it
-    /// fails over only if it has a safe method and no body. Such a request also fails over on the statuses in the `next_origin` setting. If
-    /// every response has such a status, the last one is returned, except that an earlier failure takes precedence over "not found".
+    /// An unreachable origin is skipped for a few seconds, unless no other origin responds. Any request fails over to the next origin if it
+    /// cannot have reached the current one. A request with a safe method and no body also fails over after it was sent, and on the statuses
+    /// in the `next_origin` setting. If every response has such a status, the last response is returned. However, a "not found" never
+    /// replaces an earlier failure.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.

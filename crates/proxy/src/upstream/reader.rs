@@ -23,8 +23,8 @@ use crate::upstream::counters::OriginCounter;
 /// Minimum body size for reading directly from the socket, bypassing hyper. For smaller bodies, copying is cheaper than handing the socket
 /// back to hyper.
 const MIN_DIRECT_BYTES: u64 = 64 * 1024;
-/// Maximum size of a chunk read directly from the socket. hyper would buffer the same amount as three 256 KiB chunks. Relaying one large
-/// chunk instead costs a sixth less.
+/// Maximum size of a chunk read directly from the socket. It equals the three 256 KiB chunks that hyper would buffer, but relaying one
+/// large chunk costs a sixth less than relaying three small ones.
 const CHUNK_BYTES: usize = 768 * 1024;
 
 /// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.

@@ -56,8 +56,8 @@ pub(super) async fn change(
     json_response(&current(node))
 }
 
-/// Handles `POST /api/config` by reloading the settings. The request body is ignored. The request may use a new admin token that only this
-/// reload would load, because the operator may have overwritten the old one in the token file.
+/// Handles `POST /api/config` by reloading the settings. The request body is ignored. An admin token that is on disk but not loaded yet is
+/// accepted too, because the operator may have overwritten the old token in the token file.
 pub(super) async fn reload(
     node: &Arc<NodeState>,
     request: Request<Incoming>,

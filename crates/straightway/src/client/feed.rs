@@ -57,8 +57,8 @@ pub struct FeedClient {
     registry: Arc<TypeRegistry>,
     pool: BufferPool,
     encoding: Encoding,
-    /// Whether the client has fallen back to JSON because the node's binary (rkyv) format is foreign to this build: a message had a
-    /// different layout or could not be decoded.
+    /// Whether the client has fallen back from the binary (rkyv) format to JSON. It does so if a message from the node has an unexpected
+    /// layout or cannot be decoded.
     foreign: bool,
     link: Option<Link>,
     place: FeedPosition,

@@ -51,8 +51,8 @@ pub(crate) type ReloadOutcome = Result<ReloadReport, ReloadError>;
 #[derive(Debug)]
 pub(crate) struct ReloadHandle {
     sender: mpsc::Sender<oneshot::Sender<ReloadOutcome>>,
-    /// The sources of the settings, read by [`Self::would_admit`]. The lock serializes those reads, so that unauthenticated clients can
-    /// occupy at most one thread.
+    /// The sources of the settings. [`Self::would_admit`] rereads them to check a token that is not loaded yet, so an unauthenticated
+    /// client can trigger a read. The lock allows one read at a time, so such clients occupy at most one thread.
     sources: Option<Arc<Mutex<ConfigSources>>>,
 }
 

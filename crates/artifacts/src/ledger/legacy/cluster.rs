@@ -25,13 +25,13 @@ pub(in crate::ledger) struct LegacyRecords {
     known: HashMap<[u8; 32], Arc<KeepRecord>>,
     /// The digests of the records from which the provisional ledger was built, ordered by record name.
     followed: Vec<[u8; 32]>,
-    /// The ID of the cluster that the cache's legacy keeps came from, if known.
+    /// The ID of the cluster from which the local cache got its old-format keeps (eviction exemptions), if known.
     cluster: Option<String>,
 }
 
 impl LegacyRecords {
-    /// Initializes the records from their copies in the local cache. This avoids fetching them from the cluster, which may have lost their
-    /// bodies.
+    /// Initializes the keep records (eviction exemptions) from their copies in the local cache. This avoids fetching the records from the
+    /// cluster, which may have lost their contents.
     pub(in crate::ledger) fn new(notes: LegacyNotes) -> Self {
         if !notes.is_from_cluster() {
             return Self::default();
@@ -48,8 +48,8 @@ impl LegacyRecords {
         }
     }
 
-    /// Whether the cache's legacy keeps came from a cluster other than `cluster`. If so, they were never in this cluster's Raft log, so
-    /// their absence from the log does not mean that they were deleted.
+    /// Whether the old-format keeps (eviction exemptions) in the local cache came from a cluster other than `cluster`. Such keeps were
+    /// never in this cluster's Raft log, so they must not be treated as deleted when the log lacks them.
     pub(in crate::ledger) fn is_from_other_cluster(&self, cluster: Option<&str>) -> bool {
         self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
     }
@@ -77,7 +77,8 @@ impl LegacyRecords {
         self.followed.iter().filter_map(|digest| self.known.get(digest).cloned()).collect()
     }
 
-    /// Removes the paths that match `purges` from the keep records in the Raft log, as a member of the earlier release would.
+    /// Applies `purges` to the keeps (eviction exemptions) that the earlier release stores in the Raft log. Like that release, it rewrites
+    /// each affected record without the purged paths.
     pub(in crate::ledger) async fn purge(
         &mut self,
         cluster: &dyn ClusterLink,

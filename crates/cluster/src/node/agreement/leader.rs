@@ -84,8 +84,9 @@ impl LeaderClient {
         self.propose_and_wait(op, attachment, |request| request).await
     }
 
-    /// Proposes `op` as a soft purge, which marks cached responses as stale, and waits until it is applied on this node. The command has a
-    /// special request ID that the state machine always rejects, so objects in the replicated catalogue are not removed.
+    /// Proposes `op` as a soft purge, and waits until it is applied on this node. A soft purge marks cached responses as stale, but must
+    /// not remove objects from the replicated catalogue. The command therefore gets a special request ID, which makes the catalogue's state
+    /// machine reject it.
     pub(crate) async fn propose_soft_purge(&self, op: Op) -> Result<SettledCommand, ClusterError> {
         self.propose_and_wait(op, &[], to_soft_purge_id).await
     }

@@ -26,7 +26,8 @@ const MAX_CONCURRENT_CALLS: usize = 16;
 /// Locates and queries data that members store outside the Raft log, such as cached responses.
 pub(crate) struct UnloggedData {
     peers: Arc<Peers>,
-    /// The application's callbacks. The reference is weak to avoid a cycle, because the observer may own the cluster handle.
+    /// The application's callbacks. The reference is weak to avoid a cycle, because the object that implements them may own the cluster
+    /// handle.
     observer: Weak<dyn Observer>,
     /// Limits the number of concurrent requests to other members.
     questions: Semaphore,

@@ -15,14 +15,14 @@ pub enum HolderCall {
         /// The digests that the body must have, as `ALGORITHM:HEX`.
         digests: Vec<String>,
     },
-    /// Store one slice of a body that is spread across members. If `index` is `None`, store the response headers instead, which makes this
-    /// member's slices readable.
+    /// Store one slice of a body that is spread across members. If `index` is `None`, store the response headers instead. A member's slices
+    /// become readable once it has stored the headers.
     StoreStriped {
         /// The header fields of the response.
         fields: Vec<(String, String)>,
         /// The length of the whole body in bytes.
         len: u64,
-        /// The body's ID, which is part of each slice key, and the slice length in bytes.
+        /// `(body ID, slice length in bytes)`. The body ID is part of each slice's cache key.
         slices: (u64, u64),
         /// The index of the slice to store, or `None` to store the response headers.
         index: Option<u64>,
@@ -46,7 +46,8 @@ pub enum HolderCall {
     },
     /// Check whether the response is kept (protected from eviction). Only members running the previous release send this call.
     IsKept,
-    /// Check that the cache has room for `bytes` in addition to its kept files, and that it accepts a file of `longest` bytes.
+    /// Check that the cache has room for `bytes`, in addition to the files that are protected from eviction. Also check that it accepts a
+    /// single file of `longest` bytes.
     Room {
         /// The total length of all files in bytes.
         bytes: u64,

@@ -19,8 +19,8 @@ use crate::request::mirrored::{
 use crate::route::LocatedResource;
 
 impl MirrorVisit<'_> {
-    /// Returns the file's public name entry (a bodiless response that points to a shared body), if that body is cached. Only the service's
-    /// response to an anonymous request creates a public entry.
+    /// Looks up the entry that maps this file's URL to a shared body for clients without credentials. The entry is a bodiless response, and
+    /// is only created from the service's response to an anonymous request. Returns `None` if the shared body is not cached.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
         let stored = self.reader().get_stored(&self.node_path(), MirrorStep::Name).await?;
         // If the index lists a digest, require one in the entry too. An entry that was stored only to answer a `HEAD` was never checked
@@ -52,7 +52,8 @@ impl MirrorVisit<'_> {
         reader.get_stored_for(request).await.is_some()
     }
 
-    /// Whether the body that the headers of `named` identify is cached or being downloaded.
+    /// Whether the shared body that `named` points to is cached or being downloaded. `named` is a bodiless response whose headers identify
+    /// that body.
     async fn has_body(&self, named: &Response<()>) -> bool {
         let is_found = named.status() == StatusCode::OK;
         let Some(name) = BodyName::from_headers(named.headers()).filter(|_| is_found) else {
@@ -73,7 +74,8 @@ impl MirrorVisit<'_> {
         })
     }
 
-    /// Returns the anonymously cached copy of the file, if its digest or `ETag` matches the body that `request` asks for.
+    /// Returns the copy of the file that was cached for clients without credentials, which avoids a second download. The copy must have the
+    /// digest or `ETag` that `request` asks for.
     pub(super) async fn public_body(
         &self,
         request: &ProxyRequest,

@@ -40,7 +40,8 @@ pub(super) struct PassedVisit<'a> {
 }
 
 impl PassedVisit<'_> {
-    /// Forwards the request, or answers it locally if it has a fallback and the service fails.
+    /// Forwards the request to the upstream service. If the service fails, the node tries to answer `whoami`, `ping`, `auth-check` and
+    /// `raw/` requests itself.
     pub(super) async fn answer(&self) -> Answer {
         let path = as_client(self.client, "").path;
         let token_name = self.client.client.token_name.as_deref();
@@ -104,8 +105,8 @@ impl PassedVisit<'_> {
         }
     }
 
-    /// Answers the hub's `auth-check` from the artifact records. Returns `None` if this client may not read any recorded version, because
-    /// only the hub can then decide.
+    /// Answers an `auth-check` request (may this client access the model?) without contacting the hub. Grants access if the client may read
+    /// at least one version in the node's artifact records. Returns `None` if only the hub can decide.
     async fn auth_check(&self, request: &HubRequest) -> Option<ProxyResponse> {
         let mut credentials = self.preset.credentials(&as_client(self.client, ""));
         if let Some(credentials) = &mut credentials {
@@ -128,7 +129,8 @@ impl PassedVisit<'_> {
         reader.redirect_of_alias(request).await
     }
 
-    /// Builds the response to a hub `raw/` request from the response for the matching `resolve/` path, `file`.
+    /// Answers a request for a model hub's `raw/` URL by fetching the same file through the mirror. `file` is the file's download
+    /// (`resolve/`) path.
     async fn answer_raw(&self, file: &str) -> Option<ProxyResponse> {
         let mut unconditional = self.client.headers.clone();
         for name in RANGE_AND_ETAG_HEADERS.into_iter().chain(OTHER_CONDITIONAL_HEADERS) {

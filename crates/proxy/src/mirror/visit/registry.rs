@@ -18,8 +18,9 @@ use crate::request::mirrored::{BodyName, DIGEST_HEADER, MirrorStep, parse_header
 const MAX_LIST_BYTES: usize = 4 << 20;
 
 impl MirrorVisit<'_> {
-    /// Answers a tag, tag list or referrers request from the image's artifact records. `last` holds the headers of the registry's last
-    /// response. Returns `None` if the records add nothing to that response.
+    /// Answers a request for an image's tag, tag list or referrers without contacting the registry, using the node's records of the image's
+    /// stored versions. `last` holds the headers of the registry's last response. Returns `None` if the records add nothing to that
+    /// response.
     pub(super) async fn recorded_image(
         &self,
         records: &RecordReader<'_>,

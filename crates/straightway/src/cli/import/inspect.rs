@@ -39,8 +39,8 @@ enum Finding {
     /// A suspected problem, such as content that does not match the file's extension. It fails the import if an index file lists the file
     /// as a weight shard, and is otherwise a warning.
     Doubt(String),
-    /// The file seems truncated. This is only a warning, except in two cases that fail the import: an index file lists it as a weight
-    /// shard, or it holds weights and its folder has no other valid weights.
+    /// The file seems truncated. The import fails if an index file lists this file as a weight shard. It also fails if this is a weights
+    /// file and its folder has no other valid weights. Otherwise this is only a warning.
     Cut(String),
 }
 
@@ -110,8 +110,8 @@ impl Inspection<'_> {
         self.shards.extend(shards);
     }
 
-    /// Whether the folder has valid safetensors weights that clients prefer to the shards listed in the file `index`. If so, those shards
-    /// may be absent, for example after downloading only `*.json` and `*.safetensors`. `stem` is the part of `index` before `.index.`.
+    /// Whether the shards listed in the index file `index` may be absent. They may if the folder has valid safetensors weights that clients
+    /// load instead, for example after a download of only `*.json` and `*.safetensors`. `stem` is the part of `index` before `.index.`.
     fn has_preferred_weights(&self, index: &str, stem: &str) -> bool {
         if index.ends_with(".safetensors.index.json") {
             return self.is_valid_safetensors(stem);

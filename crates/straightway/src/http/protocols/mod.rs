@@ -32,8 +32,8 @@ const BASIC_METHODS: &str = "GET, HEAD, PUT, DELETE, PURGE";
 
 type Answer<'a> = Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>>;
 
-/// Lets a protocol such as Bazel or `--web` handle a `GET` or `HEAD` that found no object. Returns `None` if no protocol applies, and the
-/// caller sends the usual error.
+/// Handles a `GET` or `HEAD` that found no object, if a protocol such as Bazel's or the `--web` mode has its own response for that case.
+/// Otherwise returns `None`, and the caller sends the usual error.
 pub(super) fn handle_not_found<'a>(
     exchange: &'a Arc<Exchange>,
     method: &'a Method,

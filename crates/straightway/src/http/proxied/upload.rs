@@ -15,8 +15,8 @@ use crate::http::request_body::RequestBody;
 pub(super) struct ForwardedBody {
     pub(super) exchange: Arc<Exchange>,
     pub(super) body: RequestBody,
-    /// Closes without a message if the client disconnects before the origin responds, which makes this body fail. The request body alone
-    /// would not show that, because hyper reports no error for a stream that this node resets.
+    /// Detects that the client disconnected before the origin responded. In that case the channel closes without a message, and this body
+    /// fails. Reading `body` cannot detect the disconnect, because hyper reports no error for a stream that this node resets.
     pub(super) has_left: Option<oneshot::Receiver<()>>,
 }
 

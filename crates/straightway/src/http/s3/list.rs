@@ -51,9 +51,9 @@ pub(super) async fn page(
     Ok(page)
 }
 
-/// Lists one page for a prefix that can span several models, such as `ORG/`. The search for those models scans all stored files, so it is
-/// skipped if the model in which the previous page ended fills this page. `named` is the model that a prefix like `ORG/MODEL` names
-/// exactly.
+/// Lists one page for a prefix that can span several models, such as `ORG/`. First continues with the model in which the previous page
+/// ended. Only if that does not fill the page does it search for other models, because the search scans all stored files. If the prefix
+/// names one model exactly, as in `ORG/MODEL`, that model is passed as `named`.
 async fn page_across_models(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
@@ -144,8 +144,8 @@ async fn fill_missing_etags(bucket: &MirrorBucket<'_>, page: &mut Page) {
     }
 }
 
-/// Returns the folders of the cached models that match the prefix and that the client may read. Also includes the model `named` by a prefix
-/// like `ORG/MODEL`, even if it is not cached.
+/// Returns the folders of the cached models that match the prefix and that the client may read. If the prefix names one model exactly, as
+/// in `ORG/MODEL`, that model is passed as `named`. It is included even if it is not cached.
 async fn folders_below(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,

@@ -70,7 +70,8 @@ impl Driver {
         }
     }
 
-    /// Answers the requests that wait until no member can serve removed objects.
+    /// Answers the pending release requests that are ready. A release request waits until no member can still serve the objects that were
+    /// removed up to a given log index.
     pub(super) fn answer_releases(&mut self) {
         if self.state.releases.is_empty() {
             return;
