@@ -38,7 +38,8 @@ pub(crate) enum AcquireMode {
 pub(crate) struct BlockStore {
     pub(crate) config: PoolConfig,
     pub(crate) classes: SizeClasses,
-    /// The huge-page memory from which blocks are allocated until it runs out. If set, blocks allocated elsewhere are freed after use.
+    /// An optional area of huge pages, from which blocks are allocated until it runs out. A pool with a slab reuses only the slab's blocks,
+    /// and frees any other block after use.
     pub(crate) slab: Option<std::sync::Arc<Slab>>,
     idle: Box<[Mutex<Vec<IdleBlock>>]>,
     /// The total size of the idle blocks in this store, in bytes. Excludes the thread-local caches.

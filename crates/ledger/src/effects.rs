@@ -17,7 +17,8 @@ pub struct Effects {
     pub unprotected: BTreeSet<Text>,
     /// The cached responses to delete.
     pub discards: BTreeSet<Discard>,
-    /// True if some deletions were deferred until the leases that use those responses end.
+    /// True if some deletions were deferred because running commands have leased the responses. Those responses are deleted when the leases
+    /// end.
     pub has_withheld: bool,
     /// The items that the change created, edited or removed.
     pub edited: BTreeSet<ItemId>,
@@ -25,7 +26,8 @@ pub struct Effects {
     pub released: BTreeSet<ItemId>,
     /// The items that the ledger no longer has.
     pub ended: BTreeSet<ItemId>,
-    /// The items that lost a file, record or hold, each with its name and tags at the time of the change.
+    /// The ledger items from which the change removed a file, an artifact record or a hold (a protection from eviction). Each value has the
+    /// item's name and tags at the time of the change.
     pub reduced: BTreeMap<ItemId, HistoryItem>,
     /// The entries that the change has added to the history.
     pub history: Vec<HistoryEntry>,

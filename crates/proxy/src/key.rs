@@ -17,7 +17,7 @@ pub(crate) const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
 pub(crate) const BLOB_SEPARATOR: &str = "#sha256:";
 /// The number of hexadecimal digits in the ID of a variant list or sliced body within a key.
 const NUMBER_DIGITS: usize = 16;
-/// The number of hexadecimal digits in a keyed hash within a key.
+/// The number of hexadecimal digits of the keyed hash in a cache key such as `URL#name-HASH`.
 const HASH_DIGITS: usize = 32;
 /// The number of hexadecimal digits in the digest that replaces the tail of an overlong URL.
 const DIGEST_DIGITS: usize = 64;
@@ -125,12 +125,14 @@ impl<'a> ResponseKey<'a> {
         self.sliced_body.is_some()
     }
 
-    /// Whether a request for the URL finds this key directly. A [`KeyForm::Body`] is found only through a [`KeyForm::Name`] entry.
+    /// Whether a request for the URL looks this key up directly. False for a [`KeyForm::Body`], which is reached through the
+    /// [`KeyForm::Name`] entry that points to it.
     pub fn opens_path(&self) -> bool {
         self.form != KeyForm::Body
     }
 
-    /// Whether the URL was too long for a key, so that its tail was replaced by a digest and cannot be recovered.
+    /// Whether the end of the URL was replaced by a digest because the URL was too long for a key. The full URL cannot be recovered from
+    /// such a key.
     pub fn is_shortened(&self) -> bool {
         self.stem[self.url.len()..]
             .split('#')

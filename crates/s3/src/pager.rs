@@ -44,8 +44,8 @@ pub struct FileInfo {
 }
 
 impl<'a> Pager<'a> {
-    /// Starts a page. All `folders` must exist and be readable by the client, because a folder can be listed as a common prefix without its
-    /// files being read.
+    /// Starts a page. The caller must check that all `folders` exist and that the client may read them. The pager may list a folder as a
+    /// common prefix without ever asking for its files.
     pub fn new(request: &'a ListRequest, folders: impl IntoIterator<Item = ModelFolder>) -> Self {
         Self { request, folders: folders.into_iter().collect(), entries: BTreeMap::new() }
     }

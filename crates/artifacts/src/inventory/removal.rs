@@ -28,8 +28,8 @@ pub struct RemovalPlan {
     /// The keys of the artifacts' blobs (bodies stored by digest) that no other cached URL refers to. These are only candidates for
     /// removal, because the ledger may still use some of them.
     pub blobs: BTreeSet<String>,
-    /// The versions that were once kept under the requested branch or tag, for the error message to suggest. Filled only if that branch or
-    /// tag now matches nothing.
+    /// Suggestions for the error message if the requested branch or tag matches nothing. Lists the versions that were once kept under that
+    /// branch or tag. Empty if there is a match.
     pub candidates: Vec<String>,
     /// The cache keys to purge whose URL refers to a branch or tag, rather than to a fixed commit or digest.
     pub(crate) pointers: HashSet<String>,
@@ -198,8 +198,8 @@ impl Inventory<'_> {
         Ok(plan)
     }
 
-    /// Returns the keys of the blobs that cached URLs still refer to. Blobs that only kept URLs use may be missing, because the ledger
-    /// tracks those separately.
+    /// Returns the keys of the blobs that cached URLs still refer to. If all of a blob's URLs are kept (protected from eviction), the
+    /// result may omit the blob, because the ledger tracks it separately.
     pub(crate) fn referenced_blobs(&self) -> Result<HashSet<String>, InventoryError> {
         let mut named = HashSet::new();
         for kind in self.kinds().into_iter().filter(|kind| kind.has_blobs()) {
@@ -211,8 +211,8 @@ impl Inventory<'_> {
 }
 
 impl RemovalPlan {
-    /// Whether the plan identifies everything that belongs to `name`, even though a member is unreachable. Returns `false` for a single
-    /// image version, whose manifests may be on that member, and for a model branch or tag whose commit was not found.
+    /// Whether the plan covers everything that belongs to `name` despite an unreachable member. False if `name` is a single image version,
+    /// because its manifests may be on that member. Also false if `name` is a model branch or tag whose commit was not found.
     pub(crate) fn resolves(&self, name: &ArtifactName) -> bool {
         let Some(version) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
             return true;
@@ -332,8 +332,9 @@ impl RemovalPlanner<'_> {
         self.plan.artifacts.extend(going);
     }
 
-    /// Adds the ledger records of the removed versions to the plan. `going` and `staying` are the cached versions to remove and to retain.
-    /// Returns additional file URLs to purge, for removed versions that are in the ledger but were not found in the caches.
+    /// Plans the removal of versions from the ledger. `going` lists the cached versions to remove, and `staying` those to retain. A removed
+    /// version may be in the ledger without having been found in any cache. Returns the file URLs of such versions, which must be purged
+    /// too.
     fn add_records(
         &mut self,
         repository: &StoredRepository,

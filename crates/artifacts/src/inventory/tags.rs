@@ -78,9 +78,9 @@ pub(super) fn overriding_ledger_tags(
     newest.collect()
 }
 
-/// Assigns a fully stored fallback version to each recorded tag whose current version is incomplete. If the mirror is offline or the
-/// current version is unknown, moves the tag to the fallback. `targets` maps a model's branches to commits, including commits that are not
-/// in `versions`. `lacks_member` says that a cluster member did not respond.
+/// Finds a fully stored fallback for each ledger tag that points to an incomplete version. If the mirror is offline or the tag's version is
+/// unknown, the tag itself moves to the fallback. `targets` maps a model's branches to commits, which need not be in `versions`.
+/// `lacks_member` is true if a cluster member did not respond.
 pub(super) fn assign_fallbacks(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,

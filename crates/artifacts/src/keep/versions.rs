@@ -18,7 +18,8 @@ pub struct KeptVersions {
     /// The IDs of kept artifacts that the ledger stores as plain lists of paths, keyed by lowercase repository name. An artifact is stored
     /// this way if its mirror is unknown, or is of a type that does not record versions.
     named_paths: HashMap<String, Vec<ItemId>>,
-    /// The keeps that have too few replicas, keyed by keep name.
+    /// The replica shortage of each under-replicated keep, by the keep's name. A keep is an entry that protects an artifact or path from
+    /// eviction.
     shortages: Arc<BTreeMap<String, ReplicaShortage>>,
 }
 
@@ -84,7 +85,7 @@ impl KeptVersions {
         holds
     }
 
-    /// Returns `(keep name, files)` for each ledger item that keeps `artifact`.
+    /// Returns the name and the files of each ledger entry that protects `artifact` from eviction.
     pub(crate) fn files(&self, artifact: &Artifact) -> Vec<(String, Vec<File>)> {
         let ledger = self.ledger.read();
         let keep =

@@ -52,8 +52,9 @@ pub(super) fn all_files_of(ledger: &Ledger) -> SpareTest {
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
 }
 
-/// Builds a predicate for the responses that a reconnected disk may retain, because they were not purged while it was offline. Compares two
-/// ledgers, read from the durable entries of that disk (`earlier`) and of the other disks (`present`).
+/// Builds a predicate that selects the responses that a reconnected disk may retain. These are the responses that were not purged while the
+/// disk was offline. To find them, compares the ledger stored on that disk (`earlier`) with the ledger stored on the other disks
+/// (`present`).
 pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     let [earlier, present] = [earlier, present].map(|keeps| {
         let mut found = FoundKeeps::default();

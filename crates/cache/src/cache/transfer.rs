@@ -120,8 +120,9 @@ impl<'a> SocketTransfer<'a> {
         Ok(self.send(&self.copy, ReadPath::Pread).inspect(|bytes| self.copy.advance(*bytes)))
     }
 
-    /// Returns the next bytes as a verified, memory-mapped slice, which must be sent before the next `await`. Returns `None` if the bytes
-    /// must be copied instead, because verified pages cannot be tracked on this system or the kernel has already dropped them again.
+    /// Returns the next bytes as a verified, memory-mapped slice. Send the slice before the next `await`. `None` means that the caller must
+    /// copy the bytes instead. That happens if the kernel has already evicted the verified pages, or if this system cannot track such
+    /// pages.
     async fn verified_slice(&self) -> Result<Option<Bytes>, CacheError> {
         if self.way == ReadPath::Pread {
             return Ok(None);

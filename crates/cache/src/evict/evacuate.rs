@@ -143,8 +143,8 @@ impl<'a> Evacuator<'a> {
         Ok(Some(Copied { hash, from, to, held, object }))
     }
 
-    /// Whether the object stored at `at` has expired. For a part of a large body, checks the owning object, and also removes that object
-    /// from the index if it has expired.
+    /// Whether the object stored at `at` has expired. If `at` holds only one part of a large object, checks that large object instead. An
+    /// expired large object is also removed from the index.
     fn has_expired(&self, description: &Description, at: Location) -> bool {
         let is_over = |description: &Description| {
             description.meta.is_expired(self.eviction.catalog.clock.now_ms())

@@ -41,8 +41,8 @@ pub enum Inbound {
         /// A permit that charges a received message to its sender's memory budget until it is dropped.
         held: Held,
     },
-    /// Messages to a peer were lost because its queue is full or the connection is down. This is not reported again until the queue has
-    /// been fully sent.
+    /// Messages to a peer were lost because its send queue is full or the connection is down. Further losses are reported only after the
+    /// queue has drained.
     Unreachable {
         /// The peer.
         peer: RaftId,
@@ -157,7 +157,8 @@ impl NetworkState {
         self.peers.read().get(&id).cloned()
     }
 
-    /// Builds the `Hello` frame that begins a connection for `lane`, with this node's identity and limits.
+    /// Builds the `Hello` frame that opens a connection and carries this node's identity and limits. `lane` is the kind of connection:
+    /// control, append or bulk.
     pub(crate) fn hello(&self, lane: Lane) -> Hello {
         Hello {
             cluster: self.node.cluster.0,

@@ -21,7 +21,7 @@ pub struct RouteEnds {
 pub struct RouteKeys {
     /// The cache key prefix, as in [`MirrorId::root`](crate::MirrorId::root).
     pub root: Text,
-    /// The route's path as it appears in cache keys. Only responses that are not shared with other routes have it in their key.
+    /// The route's path as it appears in cache keys. The keys of responses that several routes share omit this path.
     pub path: Text,
     /// The route's earlier paths, most recent first, excluding [`Self::path`]. A document that contains links has the route's path in its
     /// cache key, so these paths are needed to find documents cached before the route moved.

@@ -315,9 +315,9 @@ impl ListEntry {
             .unwrap_or(self)
     }
 
-    /// Sets `xetHash`, which lets clients download with the hub's Xet protocol, only if this is an LFS file larger than `len` bytes. The
-    /// file's SHA-256 is used if the hub gave no hash. For other files, or if `len` is `None`, the hash moves to a field that clients
-    /// ignore.
+    /// Decides whether clients see `xetHash`, which lets them download with the hub's Xet protocol. An LFS file larger than `len` bytes
+    /// gets the hub's hash, or its own SHA-256 if the hub gave none. Any other file's hash is moved to a field that clients ignore. If
+    /// `len` is `None`, no file gets `xetHash`.
     pub(crate) fn with_xet_above(mut self, len: Option<u64>) -> Self {
         let stated = self.xet_hash.take();
         if let Some(large) = self.lfs.as_ref().filter(|_| len.is_some_and(|len| self.size > len)) {

@@ -67,9 +67,9 @@ impl StoredPage {
     }
 }
 
-/// Selects the cached pages from which to build a version's record, and returns them as `(path, body)`. If several pages cover the same
-/// topic, those that describe this version are preferred, and then public ones. Pages fetched with credentials are not merged, so only one
-/// copy is used.
+/// Selects the cached pages from which to build a version's record, as `(path, body)` pairs. Among alternative sources for the same
+/// information, prefers pages that describe this version, and then public pages. If the best pages were fetched with credentials, uses only
+/// one copy, so that private responses are never merged.
 pub fn choose_pages(
     record: &ArtifactRecord,
     files: &[(String, RecordedFile)],

@@ -22,8 +22,8 @@ use crate::request::mirrored::{
 const PER_RESPONSE_HEADERS: [HeaderName; 5] =
     [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER_VERSION_HEADER];
 
-/// Embeds the previous file version's headers in `new`, as a fallback for outages. Does nothing if the new version's body is already
-/// stored.
+/// Embeds the headers of a file's previous version in `new`, the headers of its new version. The previous version can then still be served
+/// during an outage. Does nothing if the new version's body is already stored.
 pub(super) async fn embed_headers(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
@@ -66,8 +66,8 @@ pub(super) async fn embed_headers(
     }
 }
 
-/// Rebuilds a file's response headers from the cache, which saves following the hub's `redirect` to its storage server. Returns `None`
-/// unless the redirect states the cached digest and length.
+/// Builds a file's response headers without following the hub's `redirect` to its storage server. If the redirect states the same digest
+/// and length as the cached response, the cached content headers are reused. Otherwise returns `None`.
 pub(super) async fn headers_matching_redirect(
     mirrors: &MirrorService,
     request: &ProxyRequest,

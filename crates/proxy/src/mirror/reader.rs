@@ -114,7 +114,7 @@ impl OwnReader<'_> {
         request
     }
 
-    /// Sends a request through the cache. A status that signals an outage is an error too.
+    /// Sends a request through the cache. If the response's status indicates an origin outage, returns an error instead of the response.
     pub(super) async fn send(self, request: ProxyRequest) -> Result<ProxyResponse, ReadFailure> {
         let getting = self.source.clone().get(self.mirrors.cache.clone(), Arc::new(request));
         let response = Box::pin(getting).await?;

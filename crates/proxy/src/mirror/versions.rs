@@ -115,8 +115,8 @@ impl MirrorService {
 
     /// Looks up the current index entry (link and digest) of the file being fetched.
     ///
-    /// Revalidates the index first if the file is mutable, so that a newer file is not stored next to an older index. Also does so if
-    /// `is_doubted` is set, which means that the file recently failed its digest check.
+    /// If the file is mutable, the index is revalidated first, so that the cache does not store a newer file with an older index.
+    /// `is_doubted` also forces this revalidation. Set it if the file recently failed its digest check.
     pub(super) async fn current_entry(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -186,8 +186,8 @@ impl MirrorService {
 
     /// Whether a signed link still grants access to its cached file.
     ///
-    /// On a cache hit, the storage server never checks the signature. So access ends when the index stops listing the file for this client.
-    /// The index is rechecked once per `ttl`, and access continues during an outage.
+    /// A cache hit never reaches the storage server, which would check the link's signature. Instead, the node accepts the link for as long
+    /// as the index lists the file for this client. It rechecks the index once per `ttl`. During an outage, the link stays valid.
     async fn is_link_valid(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -273,8 +273,8 @@ impl MirrorService {
         })
     }
 
-    /// Builds the [`FileListing`] that tells the cache which version of the file `index` lists. `query` is the hash of the query string in
-    /// the index's link to the file.
+    /// Builds a [`FileListing`], which tells the cache which version of the requested file to expect according to `index`. The index
+    /// contains a link to the file, and `query` is the hash of that link's query string.
     fn build_listing(
         &self,
         client: &ProxyRequest,
@@ -355,8 +355,8 @@ impl MirrorService {
         Ok(finding)
     }
 
-    /// Generates a response from a cached document, as `duty` requires: either its checksum, or a copy that states whether clients must log
-    /// in. Returns `None` if the origin's response should be used.
+    /// Generates a response locally from a cached document. Depending on `duty`, the body is the document's checksum, or the document
+    /// edited to say whether clients must log in. Returns `None` if the origin's response should be used instead.
     async fn generate_response(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -517,8 +517,8 @@ impl MirrorService {
 
 /// Whether cached files older than `index` should be revalidated.
 ///
-/// Returns `false` only if the client is anonymous and the index was served stale, because each revalidation would wait for a failing
-/// origin. A client with credentials must always get its own copy rather than an older anonymous one.
+/// If the index was served stale, each revalidation would wait for a failing origin, so anonymous clients skip it. Clients with credentials
+/// always revalidate, because they must get their own copy rather than an older anonymous one.
 fn should_revalidate(client: &ProxyRequest, index: &ServedIndex) -> bool {
     !index.is_stale || route_and_credentials(client).1.is_some()
 }

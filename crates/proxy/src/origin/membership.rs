@@ -38,11 +38,11 @@ pub enum ProxyCall {
     Stripes,
     /// Requests the TLS certificate of the member's data listener. The server program answers with the DER bytes as a JSON array.
     Certificate,
-    /// Makes the member drop the responses kept for credentials that have lost access.
+    /// Tells the member that some credentials have lost access, so that it drops the responses cached for them.
     Revoke(Value),
     /// Notifies the member that a package index was served to a client.
     Index(Value),
-    /// Exchanges the checksums of a Xet file's terms (download ranges).
+    /// Exchanges the checksums of a file's download ranges in Xet, Hugging Face's chunked download protocol. Xet calls these ranges terms.
     XetLedger(Value),
     /// Reads or sets the commit to which a branch is pinned for one client.
     CommitPin(Value),
@@ -60,8 +60,8 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     /// Waits until this member may serve from its cache ([`Self::may_serve`]). Returns `false` on timeout, or if the member knows that it
     /// cannot reach a majority.
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
-    /// Whether this member has lost contact with the majority but is configured to serve kept responses anyway, at the risk of missing
-    /// purges.
+    /// Whether this member has lost contact with the majority, but is configured to go on serving its kept (eviction-protected) responses.
+    /// Such a member may miss purges.
     fn serves_without_majority(&self) -> bool {
         false
     }

@@ -313,8 +313,8 @@ impl RouteSettings {
         path.starts_with(b"/") && path.get(prefix.max(1)..).is_some_and(|rest| pattern.fits(rest))
     }
 
-    /// Whether `follow_redirects`, `immutable` or `unkeyed_query` is set, each of which makes the node rewrite the cache directives of
-    /// responses. Ignores `response_headers`, and is always false for a mirror.
+    /// Whether the route has a setting that rewrites the cache directives of responses: `follow_redirects`, `immutable` or `unkeyed_query`.
+    /// The `response_headers` setting does not count. Always false for a mirror.
     pub(crate) fn changes_caching(&self) -> bool {
         (self.follow_redirects || self.immutable || !self.unkeyed_query.is_empty())
             && self.mirror.is_none()
@@ -401,7 +401,7 @@ impl RouteSettings {
         self.host_header == HostHeader::Client
     }
 
-    /// Scheme, address and path of the first origin, if it is a server.
+    /// Returns `((scheme, address), path)` of the first origin, if that origin is a server rather than a folder.
     fn first_origin_parts(&self) -> Option<((&Scheme, &Authority), &str)> {
         let OriginAddress::Server { scheme, authority, path } = self.origins.first()? else {
             return None;

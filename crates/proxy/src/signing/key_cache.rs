@@ -33,7 +33,7 @@ struct KeyState {
     /// The earliest time at which the access key is loaded again. `None` means immediately.
     due: Option<Instant>,
     is_loading: bool,
-    /// When the last attempt to load the access key ended. `None` before the first attempt, or if the bucket has rejected the key since.
+    /// When the last attempt to load the access key ended. Starts as `None`, and is reset to `None` when the bucket rejects the key.
     loaded: Option<Instant>,
     /// The last warning logged, used to suppress duplicates.
     warned: String,

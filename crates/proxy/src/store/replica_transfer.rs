@@ -164,8 +164,8 @@ struct ReplicaCopy<'a> {
 }
 
 impl ReplicaCopy<'_> {
-    /// Fetches a slice, or the head, from the first member that sends it. The first member tried rotates with the slice index, to spread
-    /// the load.
+    /// Fetches a slice, or the entry with the response headers if `slice` is `None`. Tries the members in turn until one sends it. To
+    /// spread the load, the starting member depends on the slice index.
     async fn pull(&self, slice: Option<u64>) -> Result<ReplicaStream, ReplicaError> {
         let mut holders = self.sources.to_vec();
         holders.retain(|(_, replica)| slice.is_none_or(|index| replica.has(index)));

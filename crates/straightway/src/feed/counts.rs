@@ -70,7 +70,7 @@ pub struct FeedStats {
     pub zstd_encoded: u64,
     /// Number of times that a subscriber fell back from the binary rkyv encoding to JSON.
     pub fallbacks: u64,
-    /// Subscribers that returned to rkyv after a fallback to JSON.
+    /// Subscribers that switched back to the binary rkyv encoding after a fallback to JSON.
     pub fallbacks_recovered: u64,
     /// Number of clients currently watching the node's HTTP requests.
     pub(crate) request_watchers: u64,

@@ -122,8 +122,8 @@ async fn require_stored(
     }
 }
 
-/// Checks that the client may have this request forwarded to the origin. If the path is private, or another path to the same resource (an
-/// alias) is, the client needs the same read or write permission as for local access.
+/// Checks the client's permissions before its request is forwarded to the origin. A private path needs the same read or write permission as
+/// for local access. The check also covers aliases, which are other paths to the same resource.
 fn authorize_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
     let path = parts.uri.path();
     let headers = &parts.headers;

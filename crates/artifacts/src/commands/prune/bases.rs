@@ -54,8 +54,8 @@ impl Artifacts {
     }
 }
 
-/// Drops all files from `model` except adapter configurations that are stored, or that were kept but are lost. Returns `None` if no file
-/// remains, which means that the model is not an adapter.
+/// Reduces `model` to its adapter configuration files. A file counts if it is stored, or if it was lost despite being protected from
+/// eviction. Returns `None` if there is no such file, which means that the model is not an adapter.
 fn as_adapter(mut model: Artifact) -> Option<Artifact> {
     model.files.retain(|file| {
         is_adapter_config(&file.name)

@@ -51,9 +51,9 @@ pub(crate) fn avoid(map: &MmapMut) {
     let _refused = map.advise(Advice::NoHugePage);
 }
 
-/// Re-enables huge pages if [`only_where_advised`] disabled them entirely, unless a huge page is larger than the allocation unit
-/// `piece_bytes`. Without huge pages, each 2 MiB frame of the RAM cache costs 512 page faults. As a side effect, the heap can get huge
-/// pages too.
+/// Re-enables huge pages if [`only_where_advised`] had to disable them for the whole process. Without them, each 2 MiB frame of the RAM
+/// cache costs 512 page faults. Re-enabling them lets the heap get huge pages too. Does nothing if a huge page is larger than the
+/// allocation unit `piece_bytes`.
 pub(crate) fn allow_advised(piece_bytes: usize) {
     if advice_for(piece_bytes) == Advice::HugePage
         && IS_BANNED.swap(false, Ordering::Relaxed)

@@ -12,8 +12,8 @@ use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::lease::ServeLease;
 use crate::timer::sleep_until_next_period;
 
-/// The timeout of a lease request. A lease that arrived later would be too close to its expiry to be useful. The next request may start
-/// before this timeout, because latency between members can be high.
+/// The timeout of a lease request. After this time, the granted lease would be too close to its expiry to be useful. Requests may overlap,
+/// because latency between members can be high.
 const LEASE_REQUEST_TIMEOUT: Duration = LENGTH.saturating_sub(ASK_EVERY);
 /// Maximum number of concurrent lease requests.
 const MAX_CONCURRENT_REQUESTS: usize = 3;

@@ -131,8 +131,8 @@ impl PeerDiscovery {
         })
     }
 
-    /// Starts admitting nodes that know the cluster secret. Then waits up to 30 seconds until the cluster could lose a voter and keep its
-    /// majority. The wait protects rolling restarts, which stop the next node as soon as this node is ready.
+    /// Starts admitting nodes that know the cluster secret. Then waits, for up to 30 seconds, until the cluster can tolerate the loss of
+    /// one voter. The wait is needed because a rolling restart stops the next node as soon as this node is ready.
     pub async fn admit_peers(self) {
         let Some(node) = self.greeter.node.upgrade() else { return };
         node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket_secret());
@@ -162,8 +162,8 @@ impl PeerDiscovery {
     }
 }
 
-/// Determines the listen address. An unspecified port is taken from the peer list, because peers connect to that port. Unless addresses are
-/// advertised, a wildcard IP is replaced by the local address that routes to the peers.
+/// Determines the listen address. If the configured port is 0, uses the port from the peer list, because peers connect to that port. If the
+/// IP is a wildcard and no advertised address is configured, uses the local IP that routes to the peers.
 async fn listen_address(
     list: &PeerList,
     config: &ClusterConfig,

@@ -45,8 +45,8 @@ pub(crate) struct PutReplication {
 }
 
 impl PutReplication {
-    /// Starts replicating `object` so that `needed` members hold it, counting this node. `late` limits how many puts may continue to
-    /// replicate after they return. If it has a free permit, extra copies to reachable members start too, up to a total of `copies`.
+    /// Starts replicating `object` to `needed` members, counting this node. If the semaphore `late` has a free permit, also starts optional
+    /// copies to reachable members, up to `copies` in total. The permit lets replication continue after the put has returned.
     pub(crate) fn begin(
         replicas: &Arc<Replicas>,
         object: ObjectId,

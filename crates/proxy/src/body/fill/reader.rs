@@ -52,7 +52,7 @@ pub(crate) enum SliceSource {
     Joined,
     /// From requests to the origin that this client starts.
     Origin,
-    /// From a separate request for just this range, while the slice is fetched in the background.
+    /// The bytes come from a separate origin request for just this range. The whole slice is fetched in the background.
     Passed,
 }
 
@@ -66,10 +66,11 @@ pub(crate) struct SliceReader {
     is_whole: bool,
     /// Whether the body can be sent without hashing, because its stored metadata says that all slices already passed the digest check.
     trusts_head: bool,
-    /// The pinned slices ahead of the reader, starting with the first of `rest`.
+    /// Handles that keep the upcoming slices readable even after a purge or eviction. The first handle is for slice `rest.start`.
     pinned: VecDeque<Object>,
     enrolment: Option<FillEnrolment>,
-    /// The slice download that was running when the response began. Its digest check matters even if this reader needs no slices from it.
+    /// The shared download of this body that was running when the response began. Even if this reader's own slices are all stored, it may
+    /// have to wait for that download's digest check.
     found_fill: Option<Arc<SliceFill>>,
 }
 
@@ -93,8 +94,8 @@ impl SliceReader {
         }
     }
 
-    /// Determines the source of `range` before the response begins. Fails if the range cannot be completed. Pass `has_asked` if
-    /// the origin has already confirmed this version during the current request.
+    /// Decides where the bytes of `range` will come from, before the response begins. Fails if the range cannot be served in full. Set
+    /// `has_asked` if the origin has already confirmed this version of the body during the current request.
     pub(crate) async fn prepare(
         &mut self,
         range: &Range<u64>,
@@ -180,7 +181,8 @@ impl SliceReader {
         }
     }
 
-    /// Pins the next slices. Returns `true` if it stopped at a slice that is not stored.
+    /// Pins the next batch of slices, so that they stay readable even after a purge or eviction. Stops early and returns `true` if a slice
+    /// is not stored.
     async fn pin_ahead(&mut self) -> bool {
         let unpinned = self.rest.clone().take(MAX_PINNED_AHEAD).skip(self.pinned.len());
         for index in unpinned.take(PIN_BATCH_SLICES) {
@@ -203,8 +205,8 @@ impl SliceReader {
         self.pinned.iter().all(|slice| is_slice_verified(&self.body, slice))
     }
 
-    /// Fetches a missing slice to learn whether the origin still has this version. Fails if the origin's ranges are
-    /// unusable or the disk is stalled.
+    /// Fetches the missing slice `index` to check that the origin still has this version of the body. Fails if the origin's range responses
+    /// are unusable or the disk is stalled. An unavailable origin is not an error, because the stored slices can still be sent.
     async fn confirm_version(&self, index: u64) -> Result<(), SliceError> {
         let probe =
             FillEnrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
@@ -222,8 +224,8 @@ impl SliceReader {
         Ok(())
     }
 
-    /// Returns the store to read slices from. Internal reads of a body that is spread over the cluster, such as prefetches, get a handle
-    /// that does not count hits.
+    /// Returns the store to read slices from. If the body is spread over the cluster and the read is internal, such as a prefetch, the
+    /// returned handle does not count cache hits.
     fn store(&self) -> Cow<'_, ResponseStore> {
         match self.request.stripe {
             StripeRole::Slice { is_use: false, .. } => Cow::Owned(self.bodies.store.uncounted()),
@@ -296,7 +298,7 @@ impl SliceReader {
         Ok((slice, self.body.slice_range(index).start))
     }
 
-    /// Waits for `fill` to provide slice `index`, for which the reader must be registered.
+    /// Waits for the shared download `fill` to provide slice `index`. The reader must already have registered with `fill` for that slice.
     async fn fetch(&self, fill: &SliceFill, index: u64) -> Result<OpenSlice, SliceError> {
         // Retry a slice that is already marked as failed, because the failure may be old or specific to another reader.
         let mut outdated = SliceState::Failed;
@@ -336,7 +338,8 @@ impl SliceReader {
         self.enrolment.as_ref().map(|enrolment| &enrolment.fill).or(self.found_fill.as_ref())
     }
 
-    /// Whether a client of the whole body may leave after the `len` bytes from `offset`, because it has the rest from ranges.
+    /// Whether the chunk of `len` bytes at `offset` may be the last chunk that the client reads. Clients such as aria2c request the whole
+    /// body, but read only its start and fetch the rest with range requests.
     pub(crate) fn reaches_seam(&self, offset: u64, len: usize) -> bool {
         self.is_whole
             && self.fill().is_some_and(|fill| fill.state.lock().seam.is_reached_by(offset, len))
@@ -359,8 +362,8 @@ impl SliceReader {
         self.completes_wrong_body().await.then_some(DigestCheck::Wrong)
     }
 
-    /// Waits for the verdict if all slices have arrived. A client that puts the body together from parts must not get the last of them, if
-    /// they are wrong together.
+    /// Returns `true` if the whole body fails its digest check. Waits for the result only if all slices have arrived. A client that
+    /// assembles the body from several ranges must not receive the last range of a corrupt body.
     pub(crate) async fn completes_wrong_body(&self) -> bool {
         let Some(fill) = self.fill() else { return false };
         let verdict = fill.wait_until(|state| {

@@ -35,7 +35,8 @@ const QUORUM_RETRY_DELAYS_MS: [u64; 5] = [0, 50, 200, 750, 2000];
 /// A call to another member. Resolves to that member's ID and [`RangeLedger`] state, or `None` without a reply.
 type LedgerCall = BoxFuture<'static, Option<(u64, LedgerNews)>>;
 
-/// One client's handle to a file with a digest, and to the [`RangeLedger`] that records which unverified blocks were sent.
+/// One client's handle to a file whose expected digest is known. Blocks of the file may be sent before that digest is verified, and the
+/// file's [`RangeLedger`] records those blocks.
 #[derive(Clone)]
 pub(super) struct CheckedFile {
     pub(super) cache: Arc<HttpCache>,
@@ -92,8 +93,8 @@ impl CheckedFile {
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
     }
 
-    /// Whether clients may have received corrupt bytes of this file, because a block checksum or the file's digest did not match. After a
-    /// digest mismatch, also starts refusing range requests if unverified blocks were sent.
+    /// Whether clients may have received corrupt bytes of this file. True after a mismatch of a block checksum or of the file's digest. If
+    /// the digest was wrong and unverified blocks were sent, this call also makes the node refuse range requests for the file.
     pub(super) fn may_be_corrupt(&self) -> bool {
         let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
         if was_wrong && self.stage() == LedgerStage::Open {
@@ -112,8 +113,8 @@ impl CheckedFile {
         Err(OriginError::WrongDigest.into())
     }
 
-    /// Restarts the period in which range requests for a corrupt file are refused. Does nothing outside such a period. Call it before
-    /// aborting a response, so that even a slow client cannot resume the corrupt download.
+    /// If range requests are currently refused because the file is corrupt, restarts that refusal period. Call this before aborting a
+    /// response, so that even a slow client cannot resume the corrupt download.
     pub(super) async fn renew_range_refusal(mut self) {
         if self.ledger.borrow().is_refusing() {
             let now = Instant::now();
@@ -127,8 +128,8 @@ impl CheckedFile {
         self.ledger.borrow().is_replicated(block)
     }
 
-    /// Records the checksums of unverified blocks on a quorum of members, or else waits until the whole file is verified. Call it before
-    /// sending the blocks, because a client may keep them even if the response is aborted.
+    /// Records the checksums of unverified blocks on a quorum of members. If no quorum is reached, waits until the whole file is verified
+    /// instead. Call this before sending the blocks, because a client may keep them even if the response is aborted.
     pub(super) async fn record_checksums(&self, list: &BlockSums) -> Result<(), ProxyError> {
         let is_shared = (list.first..).take(list.sums.len()).all(|block| self.is_shared(block));
         let has_quorum = is_shared || self.share_checksums(list).await;
@@ -192,8 +193,8 @@ impl CheckedFile {
         self.cache.range_ledgers.save(self.name, &self.ledger, sums);
     }
 
-    /// Decides whether a range response may finish now. The caller must already have verified the range's bytes or recorded their
-    /// checksums. `has_end` is true if the range includes the file's last byte, without which no client can complete the file.
+    /// Decides whether a range response may finish now. The caller must first verify the range's bytes or record their checksums. `has_end`
+    /// is true if the range includes the file's last byte. That byte is tracked because every client needs it to complete the file.
     pub(super) async fn may_finish_range(&self, has_end: bool) -> bool {
         let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
         let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_end));
@@ -374,8 +375,8 @@ impl SettlingTask {
         }
     }
 
-    /// Tries to become the only member that verifies the file, by exchanging a random bid with the others. Returns whether this member won.
-    /// Two winners would only waste work.
+    /// Tries to get this member elected to verify the file, and returns whether it won. The members decide by exchanging random bids. If
+    /// two members win, the only harm is that the file is verified twice.
     async fn claim(&self) -> bool {
         let claim = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
         self.0.ledger.send_modify(|ledger| ledger.claim = claim);

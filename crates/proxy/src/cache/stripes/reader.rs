@@ -33,7 +33,7 @@ pub(in crate::cache) struct StripeReader {
     source: Arc<StripeSource>,
     /// The bytes that are still to be read.
     rest: Range<u64>,
-    /// The open stream, which starts at `rest.start` and extends at least to the end of the range's current slice.
+    /// The stream being read, positioned at `rest.start`. It covers at least the requested bytes that remain in the current slice.
     open: Option<Delivery>,
     /// The number of times that a slice stream has failed or ended since the last byte arrived.
     breaks: u32,
@@ -45,7 +45,8 @@ pub(in crate::cache) struct StripeReader {
     window: usize,
     /// The reader's handle to the body's digest check. `None` if the body has no digest, or the caller verifies the bytes itself.
     check: Option<ReaderCheck>,
-    /// The comparison with the members' checksums. Set when reading a whole body that needs no hashing.
+    /// Checks each slice against the checksum that the members report for it, instead of computing the body's digest. Set when reading a
+    /// whole body whose slices have all been verified before.
     verified: Option<VerifiedRead>,
     /// Whether the reader may fall back to the origin when no member can supply a slice.
     may_ask_origin: bool,

@@ -18,7 +18,8 @@ pub(super) struct VerifiedRead {
     check: SumCheck,
     /// For each slice, whether it is verified on this member and has not been tried yet.
     is_here: Vec<bool>,
-    /// Whether the current slice is a verified local copy. Its checksum is not compared, because the cache's own checksums protect it.
+    /// Whether the current slice is being read from a verified local copy. If so, `check` is skipped, because the local cache detects
+    /// corruption with its own checksums.
     reads_own: bool,
     /// The number of bytes that the client already has, but that are read again to complete their slice's checksum.
     repeated: u64,
@@ -54,8 +55,9 @@ impl VerifiedRead {
         Some(Self { check, is_here, reads_own: false, repeated: 0 })
     }
 
-    /// Opens the slice at the start of `rest`, the unread range, if this member has a verified copy. If the previous local read failed
-    /// midway, first rewinds `rest` to the start of that slice, because another copy can only be checked as a whole.
+    /// Opens this member's verified copy of the next slice, if it has one. `rest` is the unread byte range. If the previous local read
+    /// failed partway through a slice, `rest` is rewound to that slice's start. The slice must then come from another copy, whose checksum
+    /// can only be checked over the whole slice.
     pub(super) async fn open_local(
         &mut self,
         source: &StripeSource,
@@ -76,8 +78,8 @@ impl VerifiedRead {
         slice
     }
 
-    /// Checks the next bytes, and returns the part that the client does not have yet. `None` if they complete a slice
-    /// with a wrong checksum.
+    /// Feeds `bytes` into the current slice's checksum, and returns them without any prefix that the client has already received. Returns
+    /// `None` if a slice ends in `bytes` and its checksum is wrong.
     pub(super) fn accept(&mut self, mut bytes: Bytes) -> Option<Bytes> {
         if !self.reads_own && !self.check.accepts(&bytes) {
             return None;

@@ -106,8 +106,8 @@ impl MirrorVisit<'_> {
 }
 
 impl MirrorService {
-    /// Invalidates a document's other cached formats after the service has refused `request`. Otherwise they would restore the client's
-    /// access during the next outage.
+    /// Invalidates a document's other cached formats after the service has refused `request`. These formats are fallbacks for outages, so
+    /// the refused client could otherwise read the document again during the next outage.
     pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
         let Some(mirrored) = request.mirrored.as_deref() else { return };
         for other in

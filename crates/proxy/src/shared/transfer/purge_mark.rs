@@ -4,8 +4,8 @@ use straightway_caching::Stored;
 
 use crate::store::tags::tags;
 
-/// Maximum number of tag purges that a fetch remembers until its response headers reveal its own tags. After more purges, the response is
-/// assumed to be purged.
+/// Maximum number of purged tags that a fetch remembers while it waits for the response headers, which list the response's tags. If more
+/// tags are purged in that time, the response is treated as purged.
 const MAX_PURGED_TAGS: usize = 256;
 
 /// Tracks whether an in-flight response has been purged. A purged response is not stored, and later requests do not join it.
@@ -47,8 +47,8 @@ impl PurgeMark {
         }
     }
 
-    /// Records the tags of `heads` (the new head, and the old one after a revalidation). Marks the response as purged if any of those tags
-    /// was purged while it was in flight.
+    /// Records the purge tags found in the response headers `heads`. After a revalidation, `heads` has both the new and the old headers. If
+    /// any of these tags was purged during the fetch, marks the response as purged.
     pub(crate) fn record_tags(&self, heads: &[&Stored]) {
         let tags = || heads.iter().flat_map(|head| tags(head));
         let mut state = self.0.lock();
