@@ -95,9 +95,9 @@ impl BufferPool {
         self.acquire_with_mode(len, AcquireMode::TryAcquire)
     }
 
-    /// Acquires a buffer to be filled with [`PooledBuffer::append_reserved`], and never waits. If `len` exceeds the largest size class,
-    /// `len + slack` bytes are allocated without being zeroed. Only initialised bytes count as capacity, so that buffer's capacity starts
-    /// at 0 and grows with each append.
+    /// Acquires a buffer without waiting. Fill it with [`PooledBuffer::append_reserved`]. If `len` exceeds the largest size class, this
+    /// allocates `len + slack` uninitialised bytes. Such a buffer reports a capacity of 0 at first, and the capacity grows as appends
+    /// initialise the memory.
     #[doc(hidden)]
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn try_reserve(&self, len: usize, slack: usize) -> Result<PooledBuffer, BufferError> {

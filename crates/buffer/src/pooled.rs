@@ -90,7 +90,7 @@ impl PooledBuffer {
         Ok(())
     }
 
-    /// Extends the buffer by the last `len` bytes of the headroom, and returns them to be written.
+    /// Grows the buffer at the front by `len` bytes, taken from the reserved headroom. Returns the new bytes for the caller to fill.
     ///
     /// # Errors
     /// [`BufferError::BeyondCapacity`] if the headroom is smaller.

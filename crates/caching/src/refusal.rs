@@ -41,16 +41,17 @@ pub enum NotStored {
         "the response does not say how long it is fresh, and its status code does not allow a guess"
     )]
     NotExplicit,
-    /// The 206 cannot be combined with other ranges (RFC 9111 §3.4). It answers an `If-Range` request, is multipart, or lacks a valid
-    /// `Content-Range` or a [strong validator](crate::Stored::has_safe_validator).
+    /// The response is a 206 that cannot be combined with other ranges (RFC 9111 §3.4). This applies if the request had `If-Range`, or if
+    /// the response is multipart. It also applies if the response lacks a valid `Content-Range` or a [strong
+    /// validator](crate::Stored::has_safe_validator).
     #[error("the partial response cannot be combined with others")]
     Part,
     /// The response must be validated before its first use, and has no validator.
     #[error("the response must be validated before each use, and has no validator")]
     Useless,
-    /// The request has [credentials](RequestHead::has_credentials), so the response may be specific to one user, and nothing marks it as
-    /// shareable. It would need an explicit or configured lifetime. A response that is never fresh would need `public` or `s-maxage`
-    /// instead.
+    /// The request has [credentials](RequestHead::has_credentials), so the response may be specific to one user, and the response is not
+    /// marked as shareable. Normally, an explicit or configured lifetime marks it as shareable. If the response is never fresh, only
+    /// `public` or `s-maxage` does.
     #[error("the request has credentials; a lifetime in the response would allow storing")]
     Credentials,
     /// The body is a live stream of events, which must not be replayed to a later client.

@@ -18,7 +18,7 @@ pub struct Stored {
     pub(crate) headers: HeaderMap,
     pub(crate) selecting: SelectingFields,
     pub(crate) times: Times,
-    /// The `Date` of the response, or the time of its arrival.
+    /// The value of the response's `Date` header, or the time when the response arrived if it has no usable `Date`.
     pub(crate) date: Timestamp,
     /// The `Last-Modified` of the response, if it is a date.
     pub(crate) modified: Option<Timestamp>,
@@ -136,8 +136,8 @@ impl Stored {
         Self { times, freshness, ..self.clone() }
     }
 
-    /// Returns a copy that is stale no later than `time`, with `stale-while-revalidate` disabled. It can still be served if the origin
-    /// fails.
+    /// Returns a copy of this response that becomes stale at `time`, or earlier if its lifetime ends first. The copy has
+    /// `stale-while-revalidate` disabled, but can still be served if the origin fails.
     ///
     /// This raises the age instead of zeroing the lifetime, because stricter sharing rules apply to responses that were never fresh. The
     /// higher `Age` also tells downstream caches that the response is stale.

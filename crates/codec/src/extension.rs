@@ -53,8 +53,8 @@ impl WireType for Extension {
     }
 }
 
-/// A message's exact TTL and version, as set by its sender. A [`Header`] alone caps the TTL at 49 days, and holds only the payload type's
-/// version.
+/// A message's exact TTL and version, as set by its sender. The fixed-size [`Header`] cannot always represent them. Its TTL is capped at 49
+/// days, and its version is always that of the payload type.
 ///
 /// ```
 /// use straightway_buffer::{BufferPool, PoolConfig};
@@ -72,14 +72,15 @@ impl WireType for Extension {
 pub struct Terms {
     /// Lifetime in seconds.
     pub ttl: Option<u64>,
-    /// The envelope's version, or the payload type's version if the message has no envelope.
+    /// The version that the sender set on the message's `Envelope`. For a message without an `Envelope`, this is the version of the payload
+    /// type.
     pub version: u32,
     /// When the lifetime ends, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
 }
 
 impl Terms {
-    /// Reads lifetime and version from a message, with or without an envelope.
+    /// Reads the TTL and version of an encoded message. The message need not have been wrapped in an `Envelope`.
     ///
     /// # Errors
     /// Those of [`Header::parse`], and [`CodecError::Truncated`].

@@ -71,7 +71,7 @@ fn with_slack(len: usize) -> usize {
     len + slack(len)
 }
 
-/// A thread's reusable state for long messages: a spill buffer and the forecast of their length.
+/// Per-thread state for encoding long messages: a reusable spill buffer, and a prediction of the next message's length.
 #[derive(Debug, Default)]
 pub(crate) struct SpillBacklog {
     /// The spill buffer, which holds a message whose length could not be predicted.

@@ -8,8 +8,8 @@ use crate::sink::BUFFER_BYTES;
 
 /// Maximum size of the spill buffer (for long messages) that a thread keeps between messages.
 const KEPT_BACKLOG_BYTES: usize = 2 << 20;
-/// A thread frees its rkyv arena after a message if the arena's largest block exceeds this size. The other blocks add up to less than this,
-/// so a retained arena takes less than twice this size.
+/// The size limit for reusing a thread's rkyv arena. If the arena's largest block exceeds the limit, the arena is freed after the current
+/// message. A reused arena takes less than twice the limit, because its other blocks total less than the limit.
 const KEPT_ARENA_BYTES: usize = 1 << 20;
 
 /// Scratch memory for encoding one message. A thread keeps at most about 4 MiB of it for reuse.

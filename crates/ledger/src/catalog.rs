@@ -154,8 +154,8 @@ impl Catalog {
         }
     }
 
-    /// Applies `edit` to an item, and records in the current change's [`Effects`] whether the item lost any files, metadata records or
-    /// holds (eviction protections).
+    /// Applies an `edit` that may remove files, metadata records or holds (eviction protections) from an item. Any such loss is noted in
+    /// the current change's [`Effects`].
     pub(crate) fn reduce_item(
         &mut self,
         id: &ItemId,
@@ -201,8 +201,9 @@ impl Catalog {
         }
     }
 
-    /// Sets [`File::generation`], a number that changes when a cache key is removed and added again. A key that is already in use retains
-    /// its number. Any other key gets the number in `file`, or else a new one derived from `change`.
+    /// Sets [`File::generation`], a number that changes when a cache key is removed and added again. If the ledger already has the file's
+    /// key, that key's generation is used. Otherwise `file` retains its own generation. If it has none, a new generation is derived from
+    /// `change`.
     pub(crate) fn set_generation(&self, file: &mut File, change: ChangeId) {
         file.generation = self
             .indexes
@@ -284,8 +285,8 @@ impl Catalog {
         self.effects.discards.extend(lease.withheld);
     }
 
-    /// Returns `true` if the responses in `discard` can be deleted now, and `false` if an item or a lease still uses them. If only leases
-    /// do, also schedules the deletion for when the last of them ends.
+    /// Whether the cached responses in `discard` can be deleted now, because neither a ledger item nor a running command's lease uses them.
+    /// If they are used only by leases, this also schedules their deletion for when the last of those leases ends.
     fn may_discard(&mut self, discard: &Discard) -> bool {
         let (Discard::Key(key) | Discard::Stem(key)) = discard else { return true };
         let leases: Option<Vec<_>> = self.indexes.keys.users(key).map(KeyUser::lease).collect();

@@ -64,11 +64,11 @@ pub enum Action {
     RenewLease(LeaseId, LeasePhase, Vec<File>),
     /// Ends a lease without committing a command.
     EndLease(LeaseId),
-    /// Executes a command and ends its lease, if any. With a lease, every file that the command adds must be leased and must not have been
-    /// purged since.
+    /// Executes a command. If a lease is given, it must cover every file that the command adds, and those files must not have been purged
+    /// since they were leased. The lease then ends.
     Commit(Option<LeaseId>, Command),
-    /// Gives this copy of the ledger a new ID, so that its future changes cannot be confused with another copy's. A node branches before
-    /// its first change when it founds a cluster. A standalone node branches after each start, because its cache file may be a copy or a
+    /// Gives this copy of the ledger a new ID, so that its future changes cannot be confused with another copy's. A node that founds a
+    /// cluster does this before its first change. A standalone node does it after each start, because its cache file may be a copy or a
     /// restored backup.
     Branch(LedgerId),
 }
@@ -81,21 +81,23 @@ pub enum Command {
     Add {
         /// What the command adds to each item.
         additions: Vec<Addition>,
-        /// The ledger's version vector from before the command read the existing metadata records. Records added since then are not
-        /// replaced.
+        /// The ledger's version vector, captured before the command read the existing metadata records. The command may not have seen
+        /// records added after that point, so it does not replace them.
         as_of: Position,
-        /// The current route addresses of the mirrors that the added items belong to.
+        /// The current route paths and origins of each mirror that `additions` refers to.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         addresses: Vec<(MirrorId, Address)>,
-        /// The items and holds that the command may renew, but must not restore. It is rejected if one of them is gone.
+        /// The items and holds (eviction protections) that must still exist. If any is gone, the command is rejected. This stops a renewal
+        /// from recreating an item or hold that was removed in the meantime.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         preconditions: Vec<Precondition>,
     },
-    /// Releases holds, so that their files can be evicted again. Used for `--keep 0`.
+    /// Releases holds (eviction protections), so that their files can be evicted again. Used for `--keep 0`.
     Release(Vec<HoldSelector>),
     /// Removes artifacts, for the `rm` command.
     Remove(Removal),
-    /// Removes matching files from all items and leases. The caches delete the matching responses even if they are held.
+    /// Removes the matching files from all ledger items and from the leases of running commands. The caches delete the matching responses,
+    /// even those protected from eviction.
     Purge {
         /// The keys, prefixes and tags to purge.
         purges: Vec<Purge>,
@@ -108,18 +110,20 @@ pub enum Command {
     Revoke(Vec<Revocation>),
     /// Ends the holds and leases that an [`ExpiryWatch`](crate::ExpiryWatch) found expired, unless they have been renewed since.
     Expire(Vec<Expiry>),
-    /// Removes versions whose files were evicted, unless they are protected from eviction or were added again since `as_of`. A version
-    /// imported from a local folder also stays if it is tagged, or is the model's only such import.
+    /// Removes versions from the ledger after their files were evicted. A version stays if it is protected from eviction, or was added
+    /// again since `as_of`. A model version imported from a local folder also stays if it has a tag, or if the model has no other version
+    /// imported that way.
     Forget {
         /// The versions to drop.
         items: Vec<ItemId>,
-        /// The ledger's version vector from before the evicted files were detected. Versions that have gained files since then are not
+        /// The ledger's version vector, captured before the scan for evicted files. If an item has gained files since then, it is not
         /// removed.
         as_of: Position,
     },
     /// Replaces the recorded paths and origins of a mirror's routes.
     SetAddresses(MirrorId, Vec<Address>),
-    /// Merges the ledger of a joining node. An entry added by either side survives, unless the other side had seen it and removed it.
+    /// Merges a joining node's ledger into this ledger. The result is the union of their entries, minus the entries that either ledger has
+    /// seen and then removed.
     Merge(Box<Content>),
 }
 
@@ -130,8 +134,9 @@ pub struct Addition {
     pub item: ItemId,
     /// The files to add. If empty, the addition takes effect only if the item already exists or replaces another item through `takes_over`.
     pub files: Vec<File>,
-    /// The version's metadata records, one per package index. Each record replaces the one that the command read for that index (see
-    /// `as_of` in `Command::Add`), so it must [include](straightway_mirrors::record::ArtifactRecord::extend) the old content.
+    /// The version's metadata records, one per package index. They overwrite the existing records that the command has seen (see `as_of` in
+    /// `Command::Add`). Each new record must therefore [include](straightway_mirrors::record::ArtifactRecord::extend) the content of the
+    /// record that it overwrites.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Record>,
     /// The branches and tags that should point to this version.
@@ -140,13 +145,13 @@ pub struct Addition {
     /// The eviction protection (hold) to set on the item. It replaces any hold with the same owner. `None` leaves the holds unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<NewHold>,
-    /// An existing item that this item replaces. Its files and holds move here, and it is removed. Used for items that were created before
-    /// their mirror was known.
+    /// An old ledger item to merge into `item`. The old item's files and holds (eviction protections) move to `item`, and the old item is
+    /// removed. This is needed if the old item was created before its mirror was known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<ItemId>,
 }
 
-/// An item or hold that must exist when a [`Command::Add`] is applied.
+/// A condition for applying a [`Command::Add`]: a ledger item, or its hold (eviction protection), must still exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Precondition {
@@ -175,10 +180,11 @@ pub struct NewHold {
 pub struct NewTag {
     /// The name of the branch or tag.
     pub name: Text,
-    /// The signature manifest's digest, if the tag points to a signature of the version rather than to the version itself.
+    /// If the tag points to a signature of the version, the digest of that signature's manifest. `None` if the tag points to the version
+    /// itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Text>,
-    /// The cache key prefixes of the requests that resolve this tag.
+    /// The cache key prefixes of the responses that map this tag to a version.
     pub keys: BTreeSet<Text>,
 }
 
@@ -198,20 +204,22 @@ pub enum HoldSelector {
 pub struct Removal {
     /// Repositories to remove, with all versions that they have when the change is applied.
     pub repositories: Vec<RepositoryId>,
-    /// The items to remove, even if they are protected from eviction. Tags that point to a removed model or image are removed too, so that
-    /// they do not fall back to an older version. The exception is an unprotected, partially warmed item, whose tags stay.
+    /// The ledger items to remove, even if they are protected from eviction. Removing a model or image version also removes its tags, which
+    /// would otherwise fall back to an older version. However, if the version is unprotected and `warm` fetched only part of it, its tags
+    /// stay.
     pub items: Vec<ItemId>,
     /// Tags to remove without removing their version. A tag that has moved since `as_of` is left alone.
     pub tags: Vec<(RepositoryId, Text)>,
-    /// The ledger's version vector from before the command resolved its tags. It is used to detect concurrent changes.
+    /// The ledger's version vector, captured before the command resolved tag names to versions. Used to detect changes made since then.
     pub as_of: Position,
-    /// Holds to release without deleting the cached files that they protect.
+    /// The holds (eviction protections) to release. Their files stay in the cache.
     pub holds: Vec<HoldSelector>,
     /// Additional cached responses to delete, such as the files of artifacts that the ledger does not track.
     pub discards: Vec<Discard>,
     /// Cache key prefixes that must not be deleted, because other cached artifacts, possibly unknown to the ledger, use them.
     pub spared_stems: BTreeSet<Text>,
-    /// True if `prune` selected the items. The removal is then rejected if any item has a [`PruneObstacle`](crate::PruneObstacle).
+    /// Whether this removal comes from the `prune` command. If so, it is rejected when any item is still needed, for example by a tag or a
+    /// lock file (see [`PruneObstacle`](crate::PruneObstacle)).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_pruning: bool,
 }

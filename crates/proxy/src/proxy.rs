@@ -101,7 +101,7 @@ impl Proxy {
         self.routes.store(Arc::new(routes));
     }
 
-    /// Reloads the mirrors' key prefixes from [`RecordSource::mirror_keys`], and rebuilds the routes if they changed.
+    /// Reloads each mirror's cache key prefix from [`RecordSource::mirror_keys`]. If any prefix has changed, rebuilds the routes.
     pub fn renew_mirror_keys(&self) {
         let _routing = self.routing.lock();
         let present = self.routes.load_full();
@@ -123,8 +123,9 @@ impl Proxy {
         self.cache.record_source().map(|source| source.mirror_keys(routes)).unwrap_or_default()
     }
 
-    /// Answers a bodyless `GET` or `HEAD` from this thread's table of fresh, recently used responses. On `None`, call [`Self::get`], which
-    /// also fills that table. A hit on a mirror includes a [`MirrorHit`] for [`Self::count_pull`] and [`Self::stored_body`].
+    /// The fast path for a `GET` or `HEAD` request that has no body. Looks in this thread's table of fresh, recently used responses. On a
+    /// miss, call [`Self::get`], which also fills that table. For a mirror route, the result includes a [`MirrorHit`] to pass to
+    /// [`Self::count_pull`] and [`Self::stored_body`].
     pub fn find_hot(
         &self,
         request: &Parts,
@@ -142,8 +143,9 @@ impl Proxy {
         self.mirrors.count_pull(hit, address);
     }
 
-    /// Wraps `range` of the cached `object` from a [`HotHit`] in a body that can be resumed from the origin. Returns `None` for a mirror
-    /// hit whose origin request cannot be rebuilt, for example after a reload has changed the route.
+    /// Creates the response body for a [`HotHit`]. The body serves `range` of the cached `object`, and can fetch the rest from the origin
+    /// if a cache read fails. For a mirror hit, the origin request must be rebuilt first. Returns `None` if that fails, for example because
+    /// a reload has changed the route.
     pub fn stored_body(
         &self,
         request: Arc<ProxyRequest>,
@@ -158,8 +160,8 @@ impl Proxy {
         Some(StoredBody { object, range, bodies: self.cache.bodies.clone(), request })
     }
 
-    /// Answers `GET` or `HEAD` without a body, from the cache or the origin. To be called on the client's network thread. `extensions`
-    /// creates the HTTP extensions for any origin request.
+    /// Answers a `GET` or `HEAD` request from the cache or the origin. The request must have no body. Call this on the thread that serves
+    /// the client's connection. `extensions` creates the HTTP extensions for any origin request.
     ///
     /// # Cancel safety
     /// Dropping the future ends its request to the origin, unless other clients wait for that.
@@ -186,8 +188,9 @@ impl Proxy {
         }
     }
 
-    /// Converts an origin failure to [`ProxyError::NoMajority`] if the cache might have served the request, but this member cannot confirm
-    /// that it has applied all purges. Returns other errors unchanged.
+    /// Reports the real cause of an origin failure. A member that cannot confirm that it has applied all purges must ask the origin, even
+    /// for a response that may be cached. If that origin request fails, this returns [`ProxyError::NoMajority`]. Other errors are returned
+    /// unchanged.
     fn refine_error(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
         use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
@@ -202,9 +205,9 @@ impl Proxy {
         error
     }
 
-    /// Decrypts the token in a request of Xet, Hugging Face's download protocol. Returns the URI for which the token was issued, and the
-    /// client's original `Authorization` header for this node, so that the caller can check access. Returns `None` if there is no such
-    /// token.
+    /// Decrypts the token in a request that uses Xet, Hugging Face's download protocol. The token records the URI and the `Authorization`
+    /// header with which the client originally asked this node. Returns both, so that the caller can check access. Returns `None` if the
+    /// request has no such token.
     pub fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
         self.xet.redeem(route, request)
     }
@@ -267,7 +270,8 @@ impl Proxy {
         })
     }
 
-    /// Sets the source of the artifact records from which mirrors answer. Later calls have no effect.
+    /// Sets where mirrors look up artifact records, the stored file lists and metadata from which they build responses. Only the first call
+    /// has an effect.
     pub fn use_records(&self, source: Weak<dyn RecordSource>) {
         self.cache.records.get_or_init(|| source);
     }
@@ -277,8 +281,9 @@ impl Proxy {
         ResponseHolders::new(&self.mirrors)
     }
 
-    /// Finds the mirror for an import or export. Uses the mirror that `operator` names, if any. Otherwise picks among the mirrors of `kind`
-    /// that the operator's requests can reach: the mirror at `path`, or the first.
+    /// Selects the mirror for an import or export. If `operator` names a mirror, that mirror is used. Otherwise the candidates are the
+    /// mirrors of `kind` that the operator's requests can reach. The candidate at `path` is preferred, and the first candidate is the
+    /// fallback.
     pub fn site(
         &self,
         operator: &BundleOperator,
@@ -325,11 +330,12 @@ impl Proxy {
         })
     }
 
-    /// Fetches a model hub's document (or `HEAD` response) through the cache, and buffers it for the node's own use. Only a 200 has a body.
-    /// To bound memory, the caller must drop the body before its next await.
+    /// Fetches a model hub's document (or `HEAD` response) through the cache, and buffers it for the node's own use. The body is empty
+    /// unless the status is 200. The caller must drop the body before its next `.await`, so that buffered documents cannot pile up in
+    /// memory.
     ///
-    /// A long file list generated from an artifact record has the extension [`SortedFiles`](straightway_mirrors::SortedFiles) instead of a
-    /// body.
+    /// If the node generates a long file list from its own record of the model, the body is empty. The list is then in the response's HTTP
+    /// extensions, as [`SortedFiles`](straightway_mirrors::SortedFiles).
     pub fn read_document<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -348,18 +354,20 @@ impl Proxy {
         Box::pin(self.mirrors.is_stored_for_all(request))
     }
 
-    /// The table that pins each branch to one commit for S3 clients.
+    /// Returns the table that records which commit of a model's branch each S3 client is pinned to.
     pub fn commit_pins(&self) -> &CommitPins {
         &self.commit_pins
     }
 
-    /// Restores the commit pins and range checksums of S3 downloads from `data_dir`, and saves later changes there. Blocks.
+    /// Loads the state of S3 downloads from `data_dir`: the commit that each client's branch is pinned to, and the checksums of byte
+    /// ranges. Later changes are saved there too. Blocks the calling thread.
     pub fn open_journals(&self, data_dir: &Path) {
         self.commit_pins.open_journal(data_dir.join("commit-pins"));
         self.cache.range_ledgers.open_journal(data_dir.join("range-sums"));
     }
 
-    /// Returns the cached path range of each page of a hub's file list, which lets S3 list requests skip pages.
+    /// Returns the table that remembers the first and last path on each page of a model hub's file list. S3 list requests use it to skip
+    /// pages.
     pub fn page_spans(&self) -> &PageSpans {
         &self.mirrors.page_spans
     }
@@ -374,8 +382,8 @@ impl Proxy {
         &self.mirrors.pulls
     }
 
-    /// Returns the header that tells another member how far this node has applied the cluster log. Call it before looking up the response.
-    /// `None` outside a cluster.
+    /// Returns a response header with this node's applied Raft log index, or `None` outside a cluster. The receiving member uses it to tell
+    /// whether this node may have missed a purge. Call this before the cache lookup.
     pub fn applied(&self) -> Option<(HeaderName, HeaderValue)> {
         self.cache.origins.members.as_ref().map(Peers::applied_index_header)
     }
@@ -453,8 +461,8 @@ impl Proxy {
         })
     }
 
-    /// Finishes a purge by preventing matching responses that are still being fetched from being stored. `varied` is the result of
-    /// [`Self::before_purge`], and means that the key has `Vary` variants. Removes those variants, and returns their number.
+    /// Finishes a purge. Marks the matching in-flight responses so that they are not stored. Pass the result of [`Self::before_purge`] as
+    /// `varied`. If it is true, this also removes the key's `Vary` variants. Returns the number of variants removed.
     pub fn after_purge<'a>(&'a self, what: &'a Purge, varied: bool) -> BoxFuture<'a, u64> {
         Box::pin(async move {
             self.bodies().in_flight.mark_purged(what);

@@ -74,7 +74,7 @@ impl Default for Segments {
 }
 
 impl Segments {
-    /// Creates an empty list. Parts of at least `cut` bytes are kept by reference.
+    /// Creates an empty list. Payloads of at least `cut` bytes will be held by reference instead of being copied.
     pub fn new(cut: usize) -> Self {
         Self {
             cut,
@@ -98,7 +98,7 @@ impl Segments {
         self
     }
 
-    /// The length in bytes above which messages go in chunks; see [`Segments::with_threshold`].
+    /// Returns the size in bytes above which a message is split into chunks. See [`Segments::with_threshold`].
     pub fn threshold(&self) -> usize {
         self.threshold
     }

@@ -207,8 +207,8 @@ impl ArtifactReader {
         Ok(pages)
     }
 
-    /// Finds out which metadata `pages` are public, and sets their `is_anonymous`. Public variants that `pages` lacks are appended, up to a
-    /// total of `left` bytes.
+    /// Sets `is_anonymous` on each metadata page that is available without credentials. If the cache has a public variant of a page that is
+    /// missing from `pages`, appends that variant. At most `left` bytes are appended.
     ///
     /// A cache key does not reveal which credentials fetched the page, so each page is looked up again without credentials.
     async fn mark_anonymous(&self, site: &MirrorSite, pages: &mut Vec<StoredPage>, mut left: u64) {

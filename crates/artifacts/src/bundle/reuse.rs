@@ -90,8 +90,8 @@ pub(super) async fn find_sources(
     Ok(sources)
 }
 
-/// Finds the entry in `sources` for each file that `artifacts` need but the incremental bundle omits. If a file has no stored copy, the
-/// error lists the artifacts to import first.
+/// Pairs each file that an incremental bundle omits with its stored copy in `sources`. Skips files that `artifacts` do not need. If a
+/// needed file has no stored copy, the error lists the artifacts to import first.
 pub(super) fn needed_sources(
     artifacts: &[SitedRecord],
     reused: Vec<ReusedBlob>,

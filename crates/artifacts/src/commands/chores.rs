@@ -109,8 +109,8 @@ impl Artifacts {
         }
     }
 
-    /// Periodically tells the download statistics which members exist. Whenever all members are reachable, also frees the unused blobs of
-    /// artifacts that were removed while a member was unreachable.
+    /// Periodically passes the cluster's member list to the download statistics. Also finishes deferred cleanup. If an artifact was removed
+    /// while a member was unreachable, this frees its unused blobs once all members are reachable again.
     async fn watch_members(&self) {
         let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
         let unnamed_blobs = &self.ledger.copy.unnamed_blobs;
@@ -213,8 +213,8 @@ impl Artifacts {
         self.commit_additions(additions, &Requester::default()).await
     }
 
-    /// Removes the records of fully evicted versions from the ledger. A record is retained while its version is kept, while a member is
-    /// unreachable, or while no route serves its origin.
+    /// Removes a version's record from the ledger once all its files have been evicted. Skips versions that are protected from eviction,
+    /// and versions whose origin has no route. Removes nothing while a member is unreachable.
     pub(super) async fn forget_evicted_versions(&self) -> Result<(), KeepError> {
         let ledger = &self.ledger;
         for kind in self.keeps.routes().kinds() {

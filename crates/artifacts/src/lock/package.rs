@@ -196,8 +196,8 @@ impl LockedPackage {
         found.into_iter().rev().map(|(_, text)| text).collect()
     }
 
-    /// Returns, for each `offered` file, whether a target machine needs it. The error message is meant to follow the package name, as in
-    /// `lacks FILE`.
+    /// Selects the files that the target machines need, and returns one flag per `offered` file. An error is a sentence fragment such as
+    /// `lacks FILE`, which the caller prefixes with the package name.
     pub fn choose(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
         let locked: Vec<_> = self.files.keys().map(String::as_str).collect();
         let mut absent = locked.iter().filter(|name| !offered.iter().any(|file| file.0 == **name));
@@ -237,8 +237,8 @@ impl LockedPackage {
         Ok(offered.iter().map(is_taken).collect())
     }
 
-    /// Whether `file` is a source archive that can be omitted without an error, because `chosen` has a wheel for every target machine. Such
-    /// an archive is only a fallback, for example for musl when the wheels need glibc.
+    /// Whether `file` may be missing without causing an error. True if it is a source archive and `chosen` has a wheel for every target
+    /// machine. The archive is then only a fallback, for example on a musl system when the wheels need glibc.
     pub(crate) fn is_optional(&self, file: &str, chosen: &[&str]) -> bool {
         let has_wheel = |machine: &Machine| {
             !machine.is_any_platform() && chosen.iter().any(|name| machine.supports_wheel(name))

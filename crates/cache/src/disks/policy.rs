@@ -15,9 +15,9 @@ use crate::read::Object;
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct DiskPolicy {
-    /// Builds the predicate that selects which objects survive when a disk rejoins the cache. The arguments are the disk's old [`Keep`]
-    /// records (exemptions from eviction) and the current records. By default, an object survives if its record's `note` is unchanged.
-    /// Callers must therefore change the record before purging a protected object, or an absent disk could bring the object back.
+    /// Builds the predicate that selects which objects survive when a disk rejoins the cache. It is called as `spared(old, current)`, with
+    /// the disk's and the cache's [`Keep`] records (exemptions from eviction). By default, an object survives if its record has the same
+    /// `note` field in both lists. So change the record before purging a protected object, or a rejoining disk could bring the object back.
     pub spared: fn(&[Keep], &[Keep]) -> SpareTest,
     /// Returns whether an object is only a placeholder for a missing object. If a returning disk has the real object, that object replaces
     /// the placeholder although it is older.

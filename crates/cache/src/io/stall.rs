@@ -22,10 +22,11 @@ impl Seen {
     }
 }
 
-/// Runs `call`. Returns its result, and `true` if the call waited for the disk: a timer tick passed, and the thread's disk read counter
-/// rose.
+/// Runs `call`, and returns `(result, waited_for_disk)`. The flag is true if, during the call, the system timer ticked and the thread's
+/// disk read counter rose.
 ///
-/// Waits within one tick (1 to 10 ms) are missed. In return, the counters are read at most twice a tick and not for each call.
+/// To keep this cheap, the counter is read at most twice per tick (1 to 10 ms). A wait that starts and ends within one tick therefore goes
+/// undetected.
 pub(crate) fn detect_disk_wait<T>(call: impl FnOnce() -> T) -> (T, bool) {
     let started_ms = tick_ms();
     let mut seen = SEEN.get();

@@ -14,9 +14,9 @@ const MAX_NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 
 /// Chooses the sorted runs to merge next, as indices into `sizes`. Returns `None` if no merge is due.
 ///
-/// All runs are merged if most keys are obsolete. `fruitless` prevents repeating a full merge that removed less than a quarter of the
-/// entries. It is the number of entries that such a merge left, or otherwise 0. The next full merge waits until the index is 1.5 times that
-/// size.
+/// If most keys are obsolete, all runs are merged. If such a full merge removed less than a quarter of the entries, pass the number of
+/// remaining entries as `fruitless`. Otherwise pass 0. To avoid repeating useless work, the next full merge waits until the index exceeds
+/// `1.5 * fruitless` entries.
 pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Option<Vec<usize>> {
     let (keys, names) =
         sizes.iter().fold((0, 0), |(keys, names), size| (keys + size.keys, names + size.names()));
@@ -39,8 +39,8 @@ fn size_tier(size: RunSize) -> u32 {
     (size.names() / smallest).checked_ilog(MERGE_FAN_IN as u64).map_or(0, |class| class + 1)
 }
 
-/// Whether a merged run is so large that most of its tag entries must belong to replaced objects. A merge cannot drop such entries, because
-/// only an object's header lists its current tags.
+/// Whether most tag entries in a merged run must be obsolete, judging by the run's size and the number of `objects`. Replacing an object
+/// leaves its old tag entries behind. A merge cannot detect them, because only the object's header lists its current tags.
 pub(super) fn has_stale_tags(size: RunSize, objects: u64) -> bool {
     size.names() > 2 * MAX_NAMES_PER_OBJECT * objects + TOLERATED_STALE_NAMES
 }

@@ -40,7 +40,8 @@ pub(crate) struct BodyClaim {
     pub(crate) divided: DividedBody,
     parts: u64,
     pinned: Vec<PinnedRun>,
-    /// Hashes of the parts that the eviction thread added to the index early, so that their segments could be unpinned.
+    /// Hashes of the body parts whose disk segments this upload no longer pins. To release those pins, the eviction thread added the parts
+    /// to the index before the upload finished.
     unpinned: Vec<u64>,
     /// The final batch of parts, which is journaled together with the object's metadata record.
     last: Vec<NewPart>,
@@ -49,8 +50,9 @@ pub(crate) struct BodyClaim {
     kept: bool,
 }
 
-/// An upload's [`BodyClaim`], shared by the writer and the eviction thread. The writer takes the claim out to commit the object. The
-/// eviction thread may commit the body's parts early, and holds the lock meanwhile so that the object cannot be committed before its parts.
+/// An upload's [`BodyClaim`], shared by the writer and the eviction thread. A large body is stored in parts, which must be committed before
+/// the object itself. The lock enforces that order. The eviction thread holds the lock while it commits parts early, and the writer must
+/// take the claim out to commit the object.
 pub(crate) type SharedClaim = tokio::sync::Mutex<Option<BodyClaim>>;
 
 /// The registry of the [`BodyClaim`] guards of all running uploads.
@@ -87,8 +89,8 @@ impl BodyClaims {
         self.shared.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Whether `hash` identifies an unpinned body part of a running upload. No pin protects such a part, so eviction must check for it and
-    /// spare it.
+    /// Whether `hash` identifies data of a running upload whose disk segment is no longer pinned. The upload still needs that data, so
+    /// eviction must check for it and skip it.
     pub(crate) fn has_unpinned_part(&self, hash: u64) -> bool {
         self.unpinned.lock().contains(&hash)
     }
@@ -124,8 +126,8 @@ impl BodyClaim {
         }
     }
 
-    /// Releases this upload's pins on the segments whose first regions are in `leaders`. The upload's parts in those segments must already
-    /// be in the index.
+    /// Releases this upload's pins on the given segments of the cache file. `leaders` identifies each segment by the number of its first
+    /// region (unit of disk space). The data that the upload wrote to those segments must already be in the index.
     pub(crate) fn unpin(&mut self, leaders: &HashSet<u32>) {
         let before = self.unpinned.len();
         for run in self.pinned.extract_if(.., |run| leaders.contains(&run.leader())) {

@@ -118,8 +118,8 @@ impl IndexTable {
         self.shape.store(shape.to_word(), Ordering::Release);
     }
 
-    /// Migrates one bucket during a resize: copies its entries to their new buckets, publishes the new shape, and clears the old slots.
-    /// Returns `false`, with nothing changed, if an entry finds no free slot.
+    /// Migrates one bucket during a resize. Copies its entries to their new buckets, switches readers to the new table layout, and then
+    /// clears the old slots. If an entry finds no free slot, undoes the copies and returns `false`.
     fn migrate_bucket(&self, step: GrowthStep, search: &mut SlotSearch) -> bool {
         let mut copies: [Option<Slot>; SLOTS_PER_BUCKET] = [None; SLOTS_PER_BUCKET];
         let mut all = true;

@@ -27,8 +27,8 @@ pub const MEMBERS: usize = 64;
 pub const TICKETS: usize = 256;
 /// Maximum number of request outcomes that are remembered per node to detect duplicate requests.
 pub const WINDOW: usize = 4096;
-/// Maximum distance between the serial numbers of a node's oldest and newest pending requests. It is below `WINDOW`, the number of
-/// remembered outcomes, so that a retry can still be recognized as a duplicate.
+/// Maximum gap between the serial numbers of a node's oldest and newest pending requests. The catalogue detects duplicates by remembering
+/// `WINDOW` outcomes per node. This limit is smaller, so that a retry of the oldest request is still recognized.
 pub const IN_FLIGHT: u64 = WINDOW as u64 / 2;
 /// Maximum length in bytes of an encoded Raft configuration.
 pub const CONF_STATE: usize = 4096;

@@ -49,7 +49,8 @@ impl LogOutline {
         self.runs.get(run.checked_sub(1)?).map(|(_, term)| *term)
     }
 
-    /// Whether the snapshot position `mark` does not match this log, so that the log must be discarded.
+    /// Whether a snapshot at `mark` replaces the whole log. That is the case if the log does not have the snapshot's term at the snapshot's
+    /// index.
     pub(super) fn is_replaced_by(&self, mark: &LogMark) -> bool {
         self.term(mark.index) != Some(mark.term)
     }

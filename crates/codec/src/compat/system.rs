@@ -46,7 +46,7 @@ pub struct ZeroCopySystem {
 }
 
 impl ZeroCopySystem {
-    /// Creates a system without types, whose pool keeps vectors of up to `max_pool_size` bytes.
+    /// Creates a system with no registered types. Its buffer pool retains vectors of up to `max_pool_size` bytes.
     pub fn new(max_pool_size: usize) -> Self {
         Self {
             registry: TypeRegistry::new(),

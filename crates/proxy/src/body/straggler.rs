@@ -9,14 +9,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
-/// How long a slice that was reported as slow may still take before its response is replaced. The time starts when the slice's reader sees
-/// the report.
+/// How long a slow slice download may continue before it is replaced with a new request. The time starts when the downloading task is
+/// notified that it is slow.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// Tells the reader of a slice when to replace its response, which is a grace period after the download was reported as slow.
+/// Signals that a slow slice download should be replaced with a new request. The signal fires once the download has been reported as slow
+/// and a grace period has passed.
 pub(super) struct StragglerSignal {
     report: Arc<Notify>,
-    /// The timer of the grace period. It is set from the report until the response is replaced, and boxed because few slices are slow.
+    /// The grace period's timer. `Some` from the time the download is reported as slow until it is retried. Boxed to save space, because
+    /// few downloads are slow.
     grace: Option<Pin<Box<Sleep>>>,
 }
 
@@ -25,7 +27,8 @@ impl StragglerSignal {
         Self { report, grace: None }
     }
 
-    /// Waits until the response should be replaced. Cancel-safe, so a trickle of bytes does not extend the grace period.
+    /// Waits until the download is reported as slow and the grace period has passed. The timer keeps running if this future is dropped, so
+    /// calling this again after each received chunk does not extend the grace period.
     pub(super) async fn confirmed(&mut self) {
         if self.grace.is_none() {
             self.report.notified().await;

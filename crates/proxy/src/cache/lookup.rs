@@ -15,7 +15,7 @@ use crate::store::find::StoreLookup;
 use crate::store::responses::{ResponseStore, now};
 use crate::store::variants::VariantList;
 
-/// The result of looking for a request's response, in the cache and in flight.
+/// The result of searching the cache and the running downloads for a response to a request.
 #[derive(Debug)]
 pub(crate) struct LookupCandidate {
     /// The response that fits the request, fresh or not.
@@ -26,7 +26,8 @@ pub(crate) struct LookupCandidate {
     pub(crate) purges: u64,
     /// The time after the lookup.
     pub(crate) now: Timestamp,
-    /// The time when the lookup began, if this member may have missed an earlier purge. `None` if the member is up to date.
+    /// If this member may have missed a purge, the time at which the lookup began. The request must not join a fetch that started earlier,
+    /// because it could return purged content. `None` if the member is up to date.
     unsure_until: Option<Instant>,
 }
 
@@ -116,9 +117,9 @@ impl HttpCache {
             && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Marks `found` stale if a soft purge covers it, or if the package index that lists it has changed. Clears `found` if the index now
-    /// lists a different file. A body that a mirror shares between URLs is never marked stale, because each URL's own entry is revalidated
-    /// instead.
+    /// Applies soft purges and package index changes to the cached response `found`. If the index now lists a different file, sets `found`
+    /// to `None`. After a soft purge or another index change, marks `found` stale. A body shared by several mirror URLs is never marked
+    /// stale, because each URL has its own entry to revalidate.
     fn mark_stale_if_outdated(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
         let Some(response) = found else { return };
         let purges = &self.store.soft_purges;

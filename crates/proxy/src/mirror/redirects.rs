@@ -16,8 +16,8 @@ const REDIRECT_TTL: Duration = Duration::from_mins(10);
 pub(super) struct BodyRedirects(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
 
 impl BodyRedirects {
-    /// Returns the cached redirect target that all requests for the same body version share. Returns `None` unless the request is a
-    /// [`MirrorStep::Body`], because the content of other URLs may change.
+    /// Returns the cache slot for the URL to which the origin redirects this download. Requests for the same version of a file share the
+    /// slot. Only [`MirrorStep::Body`] requests have a slot, because the content of other URLs may change.
     pub(super) fn for_body(
         &self,
         request: &ProxyRequest,

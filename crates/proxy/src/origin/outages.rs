@@ -8,8 +8,8 @@ use crate::upstream::counters::OriginStats;
 /// origin.
 const IDLE_OUTAGE_LIFETIME: Duration = Duration::from_mins(5);
 
-/// Clears the outages that no longer affect any route. Flags each remaining outage that affects a mirror, or that leaves a non-mirror route
-/// without a working origin.
+/// Updates the outages in `servers` for the current routes. Clears an outage if it no longer affects any route. Sets `is_mirrored` if a
+/// mirror uses the failing server. Sets `stops_route` if a non-mirror route uses that server and has no working origin left.
 pub(crate) fn classify_outages(routes: &Routes, servers: &mut [OriginStats]) {
     let failing = servers.iter().filter(|server| server.outage.is_some());
     let failing: Vec<String> = failing.map(|server| server.origin.clone()).collect();

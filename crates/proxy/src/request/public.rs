@@ -31,9 +31,9 @@ impl ProxyRequest {
         })
     }
 
-    /// Translates the client's conditional headers in `fields` to match the cached document, if its links are rewritten to a public
-    /// address. Removes `If-Modified-Since` and any `ETag` issued for another address, because a 304 could otherwise confirm a copy with
-    /// the wrong links.
+    /// Adapts the conditional headers in `fields` for a document whose links are rewritten to the client's public address. An `ETag` issued
+    /// for that address is mapped back to the cached `ETag`. Other `ETag`s and `If-Modified-Since` are removed, because a 304 could make
+    /// the client reuse a copy with the wrong links.
     pub(crate) fn map_public_conditions(&self, fields: &mut HeaderMap) {
         let Some(public) = &self.client.public_url else { return };
         let is_conditional =
@@ -50,8 +50,8 @@ impl ProxyRequest {
         }
     }
 
-    /// Removes the range and turns off memory mapping if the document's links must be rewritten, because this thread
-    /// then reads all its bytes.
+    /// If the document's links must be rewritten, removes the request's `Range` header and turns off memory mapping. The reason is that
+    /// rewriting reads the whole document on this thread.
     pub(super) fn prepare_public_rewrite(&mut self) {
         if self.public_rewrite().is_some() {
             self.headers.remove(RANGE);

@@ -6,13 +6,13 @@ use straightway_mirrors::{GitPost, LfsObject, XET_FROM};
 use super::Route;
 
 impl Route {
-    /// Whether this is a `POST` that may need only read permission on the node. Its body can still turn out to be a write, such as a Git
-    /// LFS upload.
+    /// Whether this `POST` looks read-only, judging by its path. Such a request may need only read permission on the node. Its body can
+    /// still reveal a write, such as a Git LFS upload.
     pub fn may_only_read(&self, method: &Method, path: &str) -> bool {
         self.is_read_only_post(method, path) || self.git_post(method, path).is_some()
     }
 
-    /// Whether this is a read-only `POST`, which needs only read permission on both the node and the service.
+    /// Whether this `POST` is a query that changes nothing. It needs only read permission, both on this node and at the upstream service.
     pub(crate) fn is_read_only_post(&self, method: &Method, path: &str) -> bool {
         let (Some(mirror), Some(path)) =
             (&self.settings.mirror, path.strip_prefix(&self.settings.path))

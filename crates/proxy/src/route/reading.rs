@@ -61,8 +61,8 @@ fn interpret_path(path: &[u8], manner: u8) -> PathReading {
     PathReading { path, climbs }
 }
 
-/// Whether all servers interpret the first `len` bytes of `path` literally, and no later dot segment can change them. Does not allocate,
-/// because it runs for every request.
+/// Whether every server would read the first `len` bytes of `path` exactly as written. False if those bytes contain `%`, `\`, `;` or `//`,
+/// or if the path has a `.` or `..` segment anywhere. Does not allocate, because it runs for every request.
 pub fn is_literal(path: &str, len: usize) -> bool {
     let bytes = path.as_bytes();
     // `dots` counts the dots since the last separator. It is `None` if the segment contains any other character.

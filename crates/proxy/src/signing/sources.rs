@@ -75,8 +75,9 @@ fn read_aws_variables() -> StaticEnv {
     StaticEnv { home_dir: std::env::home_dir(), envs }
 }
 
-/// Formats the log message for a failed credential source. `source_gives` starts the sentence, for example `the profile gives`. Only causes
-/// from [`Files`] and the HTTP client are included, because a parser's error could quote a secret.
+/// Formats the log message `{source_gives} no key: {error}`, where `source_gives` is a phrase such as `the profile gives`. If the error's
+/// cause comes from [`Files`] or the HTTP client, that cause is appended. Other causes are omitted, because a parse error could quote a
+/// secret.
 fn format_failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
         std::iter::successors(std::error::Error::source(error), |cause| cause.source());

@@ -10,8 +10,8 @@ use super::replace::replace_file;
 use super::responses::ResponseStore;
 use crate::clock::now_ms;
 
-/// Maximum number of secrets that a cluster keeps for hashing credentials into cache keys. The list stays short, because a node adds its
-/// secret only if it joins with cached responses.
+/// Maximum number of secrets in a cluster's shared list. The secrets are used to hash credentials into cache keys. The list stays short,
+/// because a joining node adds its own secret only if it already has cached responses.
 const MAX_SECRETS: usize = 64;
 
 impl ResponseStore {
@@ -30,7 +30,8 @@ impl ResponseStore {
         self.secrets.all.load().to_vec()
     }
 
-    /// Adds the secret with which this cache hashes credentials into cache keys to the cluster's shared list, unless it is already there.
+    /// Adds this cache's secret to the cluster's shared list, if it is missing there. The secret is used to hash credentials into cache
+    /// keys.
     pub async fn share_own_secret(&self) {
         let known = self.shared_secrets();
         let bytes = self.cache.secret();
@@ -62,8 +63,8 @@ impl ResponseStore {
         }
     }
 
-    /// Returns this cache's own key-hashing secret if it is in the shared list or that list is empty. Otherwise returns the oldest shared
-    /// secret.
+    /// Selects one secret for hashing credentials. This is normally the cache's own secret. If the cluster's shared list contains only
+    /// other secrets, returns the oldest of those.
     pub(crate) fn original_secret(&self) -> [u8; 16] {
         let local = self.cache.secret();
         let all = self.secrets.all.load();
@@ -81,8 +82,9 @@ impl ResponseStore {
         all
     }
 
-    /// Returns the cache key for a response whose key contains hashed credentials. `make` builds the key from one hashing secret. A cluster
-    /// may have several secrets, so this returns the first key that the cache may hold, or else the key for the oldest secret.
+    /// Builds a cache key that contains hashed credentials. A cluster may have several hashing secrets, and `make` builds the key for one
+    /// of them. Tries each secret, and returns the first key that appears to be cached. If none does, returns the key for the oldest
+    /// secret.
     pub(crate) fn hashed_key(&self, make: impl Fn([u8; 16]) -> String) -> String {
         let Some(usual) = self.secrets.all.load().first().map(|secret| make(secret.bytes)) else {
             return make(self.cache.secret());

@@ -32,7 +32,7 @@ pub(super) trait TransportStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> TransportStream for T {}
 
-/// hyper's side of a connection. It makes progress only while it is polled.
+/// The hyper future that drives an HTTP/1 connection. The connection makes progress only while this is polled.
 pub(super) struct Connection(http1::Connection<TokioIo<Socket>, UploadBody>);
 
 /// A socket that hyper no longer uses.

@@ -23,9 +23,9 @@ pub struct CertificatesError(#[source] rustls::Error);
 
 /// Builds the default TLS configuration for origins, which trusts the system's CA certificates or those in `SSL_CERT_FILE`.
 ///
-/// Fails if the CA certificates are missing and a route needs them: one that has an HTTPS origin and no TLS settings of its own. For
-/// mirrors and routes that follow redirects, they are optional. They are also optional if cluster members use TLS (`encrypted_members`),
-/// where they verify members whose certificate cannot be pinned.
+/// If a route has an HTTPS origin and no TLS settings of its own, missing CA certificates are an error. Otherwise they are optional. If
+/// available, they are still loaded for mirrors, for routes that follow redirects, and for TLS between members (`encrypted_members`). In
+/// the last case, they verify members whose certificate cannot be pinned.
 pub fn tls_config(
     routes: &[RouteSettings],
     encrypted_members: bool,

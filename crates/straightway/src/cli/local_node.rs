@@ -128,7 +128,8 @@ impl LocalNode {
         }
     }
 
-    /// Whether the node that reported the addresses `running` listens on the preferred data address from the configuration file.
+    /// Whether a running node listens on the configuration file's preferred data address. `running` holds the addresses that the node has
+    /// reported.
     pub(super) fn matches_addresses(&self, running: &NodeAddresses) -> bool {
         let Some(&(scheme, wanted)) = self.data.first() else { return false };
         let listeners = if scheme == "https" { &running.https } else { &running.http };

@@ -23,8 +23,9 @@ pub(super) struct KeptSelection {
     pub(super) warnings: Vec<String>,
 }
 
-/// Finds all kept versions that match the user's input `typed`. `beginning` is that input parsed as a name prefix. Repeats the cache scan
-/// if the kept versions change during it, because a newly kept version would be exported without its files.
+/// Finds all kept (eviction-protected) versions that match the user's input, `typed`. `beginning` is the same input parsed as a name
+/// prefix. If the kept versions change while the cache is being scanned, the scan is repeated. Otherwise a newly kept version would be
+/// exported without its files.
 pub(super) async fn select(
     artifacts: &Artifacts,
     typed: &str,
@@ -43,15 +44,15 @@ pub(super) async fn select(
     )))
 }
 
-/// Returns the file count of each kept version that matches `name`. Callers compare two results to detect concurrent changes. Extending the
-/// time for which a version is kept does not count as a change.
+/// Counts the files of each kept (eviction-protected) version that matches `name`. Callers compare the counts before and after a scan to
+/// detect concurrent changes. Extending a version's protection does not affect the counts.
 fn kept_file_counts(ledger: &Ledger, name: &ArtifactName) -> Vec<(ItemId, usize)> {
     let held = versions_of(ledger, name).filter(|(_, item)| item.is_held());
     held.map(|(id, item)| (id.clone(), item.files().count())).collect()
 }
 
-/// Resolves the user's input `typed` to an artifact name. Returns that name, all stored versions of the matching repositories, and the
-/// members that did not respond. Falls back to `beginning`, the input parsed as a prefix, only if no repository has exactly that name.
+/// Searches the caches for the repositories that the user's input `typed` names. Tries the exact name first. If nothing matches, tries
+/// `beginning`, the same input parsed as a prefix. Returns `(name used, all stored versions, members that did not respond)`.
 async fn scan(
     artifacts: &Artifacts,
     typed: &str,
@@ -69,8 +70,8 @@ async fn scan(
     Ok((name, stored, missing))
 }
 
-/// Selects the kept versions that match `name`, reduced to their kept files. `stored` must contain all versions of the matching
-/// repositories.
+/// Selects the versions that match `name` and are kept (protected from eviction). Each result lists only its kept files. `stored` must
+/// contain all versions of the matching repositories.
 pub(super) fn select_from_stored(
     ledger: &Ledger,
     name: &ArtifactName,
@@ -131,7 +132,7 @@ pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
     ))
 }
 
-/// Adds to each artifact the digests of the lock files for which it is kept.
+/// Records in each artifact which lock files protect it from eviction. A lock file is identified by its digest.
 pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
     for artifact in sources {
         for hold in ledger.item(&item_of(artifact)).into_iter().flat_map(Item::holds) {
@@ -142,8 +143,8 @@ pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
     }
 }
 
-/// Builds the artifact for a kept single-platform image with the manifest `digest`, from a multi-platform image in `stored` that includes
-/// it. Such a manifest has no separate entry in `stored`. Returns `None` if no image includes the manifest.
+/// Builds an artifact for one platform of a multi-platform image. `digest` identifies the platform's manifest. A single platform can be
+/// kept (protected from eviction), but `stored` lists only the whole image. Returns `None` if no image in `stored` includes the manifest.
 fn platform_of_index(
     stored: &[Artifact],
     repository: &RepositoryId,
@@ -196,8 +197,8 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     }
 }
 
-/// Replaces the artifact's branches and tags with the ones recorded in the ledger. An exported tag thus points to the version most recently
-/// kept under it, even if the origin has moved the tag since.
+/// Replaces the artifact's branches and tags with those recorded in the ledger. Each exported tag then points to its newest kept
+/// (eviction-protected) version, even if the origin has since moved the tag.
 fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
     if ArtifactShape::of(artifact.name.kind) == Some(ArtifactShape::Package) {
         return;
@@ -217,7 +218,8 @@ fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
     artifact.pointers.extend(tags.map(ToString::to_string));
 }
 
-/// Returns the tags and digests of a kept image, taken from the last segment of each kept path.
+/// Returns the tags and digests in an image's ledger entry. Each is the last segment of a file's URL path, such as `latest` in
+/// `…/manifests/latest`.
 fn references_of(item: &Item) -> BTreeSet<&str> {
     item.files().filter_map(|file| file.host_and_path().1.rsplit('/').next()).collect()
 }

@@ -12,8 +12,8 @@ pub(crate) struct ServeLease {
     pub(crate) holder: Mutex<LeaseHolder>,
     /// Tells whether the lease is valid. Checked before each cache hit is served.
     pub(crate) gate: Arc<LeaseGate>,
-    /// Wakes the task that reports the applied index to the leader. Signalled after a removal or purge, which the leader is waiting to
-    /// acknowledge.
+    /// Wakes the task that reports this node's applied log index to the leader. Signalled after a removal or purge is applied, because the
+    /// leader waits for the report before it acknowledges that operation.
     removed: Notify,
 }
 

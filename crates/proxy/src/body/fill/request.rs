@@ -67,7 +67,8 @@ impl SliceJob {
         self.fill.update(|state| state.schedule.end_stream());
     }
 
-    /// Downloads slice `index`, from `response` if given. The caller must already have registered the request with the schedule.
+    /// Downloads slice `index`. Reads it from `response` if given, and otherwise requests it. The caller must already have counted the
+    /// request as running in the download's schedule.
     pub(super) async fn download_slice(self, index: u64, response: Option<OriginResponse>) {
         let fetched = self.fetch(index, response).await;
         self.fill.update(|state| {
@@ -255,7 +256,8 @@ impl SliceJob {
         rest
     }
 
-    /// Waits until a slice that has arrived is stored, and pins it.
+    /// Waits until a downloaded slice has been written to the cache. Then holds the cached object open, so that its disk space cannot be
+    /// reused.
     async fn pin_when_stored(self, index: u64, body: Arc<SharedBody>, written: impl Future) {
         written.await;
         let store = &self.bodies.store;

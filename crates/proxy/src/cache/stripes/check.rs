@@ -37,16 +37,19 @@ use crate::upstream::OriginError;
 /// The delays in seconds between queries that ask the members whether all slices of a body are stored. The query is repeated because the
 /// last slices may still be arriving after a reader has finished.
 const POLL_DELAYS_SECS: [u64; 5] = [1, 2, 4, 8, 16];
-/// After a digest check finds slices missing, reads of already stored slices start no new check for this long.
+/// The cooldown after a digest check has found that some slices are missing. During the cooldown, reading slices that are already stored
+/// does not trigger another check.
 const INCOMPLETE_COOLDOWN: Duration = Duration::from_secs(1);
-/// After the digest check of a complete body, reads of already stored slices start no new check for this long.
+/// The cooldown after the digest of a complete body was checked. During the cooldown, reading slices that are already stored does not
+/// trigger another check.
 const COMPLETE_COOLDOWN: Duration = Duration::from_mins(1);
 /// The initial interval for polling whether another member has finished verifying the body.
 const PEER_CHECK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a member waits for another member to verify the body before it verifies the body itself.
 const PEER_CHECK_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// A reader's handle to the digest check of a striped body. Dropping it requests a check if one is due, even if the client disconnected.
+/// A reader's handle to the digest check of a striped body, whose slices are spread across members. If a check is due, dropping the handle
+/// requests it. The check therefore runs even if the client disconnects.
 pub(super) struct ReaderCheck {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
@@ -58,7 +61,8 @@ pub(super) struct ReaderCheck {
     failures: u64,
     /// Whether the reader has hashed the whole body.
     has_hashed: bool,
-    /// Whether the reader needs a check now, although a reader of the whole body would ask for one later.
+    /// Forces a digest check when this handle is dropped. Normally the check is left to a concurrent reader of the whole body, but its
+    /// result may come too late for this reader's range.
     demands_check: bool,
 }
 
@@ -71,7 +75,7 @@ struct BodySums {
     current_len: usize,
 }
 
-/// The background task that runs the digest checks of one striped body, one at a time.
+/// The background task that verifies the digest of a body whose slices are spread across members. It runs one check at a time.
 struct CheckTask {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
@@ -80,8 +84,8 @@ struct CheckTask {
 }
 
 impl ReaderCheck {
-    /// Registers a reader with the body's digest check. `is_whole` is true if the reader reads the whole body, and so can hash it on the
-    /// way. Returns `None` if the body has no expected digest.
+    /// Registers a reader of `range` with the body's digest check. If `range` covers the whole body, the reader hashes the bytes as it
+    /// reads them. Returns `None` if the body has no expected digest.
     pub(super) fn new(source: &Arc<StripeSource>, range: &Range<u64>) -> Option<Self> {
         let is_whole = *range == (0..source.stripes.len);
         let sums = Some(BodySums::background_hasher(source)?).filter(|_| is_whole);
@@ -106,8 +110,8 @@ impl ReaderCheck {
         })
     }
 
-    /// Disables hashing if every slice is already verified on some member, and returns a cheaper checksum comparison to use instead. Call
-    /// it before the first byte.
+    /// Avoids hashing a body that is already verified. If every slice is verified on some member, turns hashing off and returns a
+    /// `VerifiedRead`, which only compares the cheaper slice checksums. Call this before reading the first byte.
     pub(super) async fn use_verified_checksums(&mut self) -> Option<VerifiedRead> {
         if self.sums.is_none() || self.source.stripes.is_new {
             return None;
@@ -118,7 +122,9 @@ impl ReaderCheck {
         Some(read)
     }
 
-    /// Hashes the `bytes` at `offset`. Call it before sending them, because it waits for the verdict at the [`RangeSeam`].
+    /// Hashes `bytes`, which start at `offset` in the body. Call this before sending them. A client that fetched the rest through range
+    /// requests may stop reading early, at the [`RangeSeam`]. If `bytes` reach that offset, this waits for the digest check, so that a
+    /// corrupt download still fails.
     pub(super) async fn update(&mut self, offset: u64, bytes: &Bytes) -> Result<(), OriginError> {
         let Some(sums) = &mut self.sums else { return Ok(()) };
         sums.update(bytes.clone()).await.map_err(OriginError::broken)?;
@@ -344,8 +350,9 @@ impl CheckTask {
         Some(())
     }
 
-    /// Waits until no other member is about to hash the body. Returns each member's reply with its checksums, and the union of the slices
-    /// that the members store. Returns `None` if another member has removed the body after hashing it.
+    /// Polls the members until no other member is about to hash the body, to avoid duplicate work. Returns `(replies, slices)`. Each reply
+    /// has one member's checksums, and `slices` lists the slices stored on any member. Returns `None` if another member has hashed and then
+    /// removed the body.
     async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
@@ -435,8 +442,8 @@ async fn discard_corrupt_body(
     OriginError::WrongDigest
 }
 
-/// Removes the body's slices on all members. The removal continues if the client disconnects, and is awaited so that a retry cannot find
-/// the slices.
+/// Removes the body's slices on all members. The removal runs in its own task, so it continues if the client disconnects. This waits for
+/// the task, so that a client's retry cannot find the old slices.
 pub(super) async fn remove_everywhere(source: &Arc<StripeSource>, why: StripeRole) {
     let source = source.clone();
     let removal = tokio::spawn(async move {

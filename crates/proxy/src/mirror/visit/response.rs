@@ -22,13 +22,14 @@ use crate::request::mirrored::{
 /// body.
 const BODY_HEADERS: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
-/// Whether `named`, a name entry (a bodiless response that points to a shared body), grants access to `body`. Always true if `body` is not
-/// a 2xx response.
+/// Whether a client may read `body`, a cached file that several URLs can share. The decision is based on `named`, the header-only cache
+/// entry for the client's URL. Always true if `body` is not a 2xx response.
 pub(super) fn grants_access(named: &Response<()>, body: &Response<()>) -> bool {
     name_grants_access(named.headers(), body.headers()) || !body.status().is_success()
 }
 
-/// Combines the headers of `named` with the status and content of `body` into one response.
+/// Builds one response from a mirror's two cache entries for a file. `named` is the per-URL entry, and supplies the headers. `body` is the
+/// shared entry that it points to, and supplies the status and content.
 pub(super) fn join_name_and_body(
     mut named: ProxyResponse,
     mut body: ProxyResponse,
@@ -91,7 +92,8 @@ pub(super) fn local_response(
     finish(request, preset, response)
 }
 
-/// Prepares a response for the client: removes internal headers, makes `Link` URLs absolute, and applies the preset's final changes.
+/// Prepares a response for the client. Removes internal headers, makes `Link` URLs absolute, and lets `preset` make the changes specific to
+/// the mirrored service.
 pub(super) fn finish(
     request: &ProxyRequest,
     preset: &dyn Preset,

@@ -62,7 +62,8 @@ pub(super) struct FileCheck {
     state: watch::Sender<CheckState>,
 }
 
-/// Why a Xet download cannot continue: the checksums of the ranges already sent are unavailable.
+/// The reason why the checksums of a Xet download's earlier byte ranges are unavailable. The download cannot continue without those
+/// checksums.
 pub(super) enum MissingLedger {
     Lost,
     /// The checksums may be on a member that is not responding.
@@ -104,8 +105,8 @@ impl FileCheck {
         Self { name, layout, bodies, state: watch::Sender::new(state) }
     }
 
-    /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. `starter` is the token of a
-    /// download that starts at the first byte.
+    /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. If the download starts at
+    /// the first byte, pass its token as `starter`. That token may then request later parts of the file.
     ///
     /// Returns `None` if the file has just failed verification, or if the ledger cannot be saved.
     pub(super) async fn issue_ledger_id(self: &Arc<Self>, starter: Option<TokenId>) -> Option<u64> {
@@ -124,7 +125,8 @@ impl FileCheck {
         self.has_ledger_id(number).then_some(number)
     }
 
-    /// Whether `number` is a valid ID of the ledger (the file's list of range checksums). Downloads with any other ID must fail.
+    /// Whether `number` identifies the file's current list of range checksums. Each download URL carries such an ID. If this returns
+    /// `false`, the download must fail.
     pub(super) fn has_ledger_id(&self, number: u64) -> bool {
         self.state.borrow().ledger.numbers.contains(&number)
     }
@@ -149,8 +151,8 @@ impl FileCheck {
         self.state.borrow().ledger.round
     }
 
-    /// Checks that `token` may continue a download in mid-file, and returns the number of the current verification attempt. Retries until
-    /// `SEARCH_TIMEOUT` before failing, because the token's request for the start of the file may still be in flight.
+    /// Checks that the download with `token` was checksummed from its first byte, and so may continue in mid-file. Returns the number of
+    /// the current verification attempt. Retries for up to `SEARCH_TIMEOUT`, because the download's first request may still be in flight.
     pub(super) async fn round_for(self: &Arc<Self>, token: TokenId) -> Result<u64, MissingLedger> {
         let began = Instant::now();
         loop {
@@ -278,8 +280,8 @@ impl FileCheck {
         self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
-    /// Saves the checksums of the first `terms` byte ranges to disk under the ledger ID `number`, if saving is possible. Waits for at most
-    /// two writes, which all callers share.
+    /// Waits until the checksums of the first `terms` byte ranges are on disk, or cannot be saved. `number` is the ID of the checksum list.
+    /// Concurrent callers share disk writes, so each caller waits for at most two writes.
     async fn save(self: &Arc<Self>, number: u64, terms: u64) {
         let mut states = self.state.subscribe();
         loop {

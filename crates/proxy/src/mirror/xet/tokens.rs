@@ -19,7 +19,8 @@ pub(super) struct TokenId(u64);
 pub(super) struct CoveredTokens {
     /// The set contains all tokens issued after this time, in Unix milliseconds.
     after_ms: Option<u64>,
-    /// Tokens that `after_ms` does not cover, but that were added individually because they started a download at the first byte.
+    /// The tokens in the set in addition to those issued after `after_ms`. Each was added when its download started at the file's first
+    /// byte.
     earlier: BTreeSet<TokenId>,
 }
 

@@ -56,8 +56,8 @@ pub(in crate::http) async fn answer(
     Some(response)
 }
 
-/// Wraps a cached `body` so that the rest is fetched from the origin if a cache read fails midway. Takes the contents of `parts` at once,
-/// but builds the origin request only after such a failure.
+/// Wraps a cached `body` so that, if a cache read fails midway, the rest is fetched from the origin. The origin request is built only after
+/// such a failure. The wrapper takes over the request head for that purpose, and leaves `parts` empty.
 fn with_lazy_fallback(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,

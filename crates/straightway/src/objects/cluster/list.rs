@@ -33,8 +33,8 @@ impl ClusterObjects {
         }
     }
 
-    /// Lists one page of the uploaded objects and all members' cached origin responses, merged in key order. The page ends at the lowest
-    /// key where any member's page ended, so that the next page skips no entry.
+    /// Lists one page of uploaded objects and cached origin responses, in key order. Each member supplies a page of its own responses, and
+    /// those pages may stop at different keys. The merged page is cut at the lowest of these keys, so that the next page skips no entry.
     pub(in crate::objects) async fn list_with_responses(
         &self,
         prefix: &str,

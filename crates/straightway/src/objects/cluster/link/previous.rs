@@ -132,8 +132,8 @@ pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError
     Some(Ok(MemberCall::Proxy(call)))
 }
 
-/// Encodes `answer` in the previous release's format. `is_certificate` marks the answer to a certificate request, which is sent as raw DER.
-/// `long_answers` buffers an inventory that needs several messages.
+/// Encodes `answer` in the previous release's format. If `is_certificate` is true, the answer is a certificate and is sent as raw DER. If
+/// an artifact inventory is too long for one message, this returns the first part and stores the rest in `long_answers`.
 pub(super) async fn encode_answer(
     answer: MemberAnswer,
     is_certificate: bool,
