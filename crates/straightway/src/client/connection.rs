@@ -227,7 +227,7 @@ pub struct Client {
     is_token_kept_back: bool,
     /// Whether requests ask the node to resolve the key first, because the user may have entered a path or URL instead of an object key.
     is_key_typed: bool,
-    /// Whether the node should accept only its own objects' keys, and reject a `PUT` or `HEAD` that it would forward to an origin.
+    /// Whether requests are only for uploaded objects. If so, the node rejects a `PUT` or `HEAD` instead of proxying it.
     are_keys_own: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
     /// A note for error messages that says where the node's address and the token were configured.
@@ -306,7 +306,7 @@ impl Client {
         self
     }
 
-    /// Configures the client to read `name` as the user entered it: an object key, or a path or URL served by a route.
+    /// Prepares to request `name`, which may be an object key, or a route's path or URL. The node resolves an ambiguous name.
     pub(crate) fn for_name(mut self, name: &str) -> Self {
         // A name with no leading `/` and nothing to encode needs no resolving: it gives the same request as a key or as a path.
         self.is_key_typed =
