@@ -1,4 +1,6 @@
 //! The queues of Raft's thread: requests of this node, and messages from peers.
+use std::sync::{Arc, Weak};
+
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use raft::prelude::{ConfChangeV2, Message};
@@ -67,21 +69,22 @@ pub(crate) enum PeerInput {
 /// The receiving side of the queues of the Raft thread.
 pub(crate) struct Inbox {
     pub(crate) inputs: Receiver<DriverInput>,
-    pub(crate) peers: std::sync::Arc<Ring<PeerInput>>,
+    pub(crate) peers: Arc<Ring<PeerInput>>,
 }
 
 /// The sending side of the queues of the Raft thread. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct InboxSender {
     inputs: Sender<DriverInput>,
-    peers: std::sync::Arc<Ring<PeerInput>>,
+    /// Weak, so that the queue ends with the Raft thread instead of staying full forever.
+    peers: Weak<Ring<PeerInput>>,
 }
 
 /// Creates the queues of the Raft thread.
 pub(crate) fn inbox(wake: ThreadWaker) -> (InboxSender, Inbox) {
     let (sender, inputs) = bounded(MAX_INPUTS);
-    let peers = std::sync::Arc::new(Ring::new(MAX_MESSAGES, MAX_BYTES, move || wake.wake()));
-    (InboxSender { inputs: sender, peers: peers.clone() }, Inbox { inputs, peers })
+    let peers = Arc::new(Ring::new(MAX_MESSAGES, MAX_BYTES, move || wake.wake()));
+    (InboxSender { inputs: sender, peers: Arc::downgrade(&peers) }, Inbox { inputs, peers })
 }
 
 impl InboxSender {
@@ -105,7 +108,23 @@ impl InboxSender {
     }
 
     /// Queues an input from the network that occupies `bytes` of memory. Returns the input as the error if the queue is full.
+    /// Discards it if the Raft thread has ended.
     pub(crate) fn put_peer_input(&self, what: PeerInput, bytes: usize) -> Result<(), PeerInput> {
-        self.peers.try_push(what, bytes)
+        self.peers.upgrade().map_or(Ok(()), |peers| peers.try_push(what, bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_asks_for_no_retry_after_the_raft_thread_has_ended() {
+        let (sender, receiver) = inbox(ThreadWaker::new().0);
+        let put = || sender.put_peer_input(PeerInput::Unreachable(2), MAX_BYTES);
+        assert!(put().is_ok());
+        assert!(put().is_err());
+        drop(receiver);
+        assert!(put().is_ok());
     }
 }
