@@ -15,7 +15,7 @@ use crate::mirror::service::MirrorService;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::route::{LocatedResource, MirrorRouting, spelling};
+use crate::route::{LocatedResource, MirrorRouting, Route, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{OriginError, StatusClass, advisory_headers};
 
@@ -50,13 +50,12 @@ pub(super) async fn find_entry<'a>(
     mirrored: &'a MirrorRequest,
     preset: &dyn Preset,
 ) -> Result<&'a Entry, IndexReadError> {
-    let lookups = || {
-        let wanted = spelling::path(request.original.path_and_query.path());
+    let lookups = |wanted: &str| {
         // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
         // recognize that spelling.
-        let spelled = preset.lookups(mirrored.located.upstream_path(), &wanted);
+        let spelled = preset.lookups(mirrored.located.upstream_path(), wanted);
         if spelled.is_empty() {
-            preset.lookups(&mirrored.located.place.path, &wanted)
+            preset.lookups(&mirrored.located.place.path, wanted)
         } else {
             spelled
         }
@@ -75,24 +74,42 @@ pub(super) async fn find_entry<'a>(
             return Ok(entry);
         }
         let is_listed = entry.digest.is_some() && !mirrored.located.needs_link;
-        for number in 0..lookups().len() {
-            let mut next = Some(if is_doubted { Source::Confirmed } else { Source::Stored });
-            while let Some((source, lookup)) = next.zip(lookups().into_iter().nth(number)) {
-                next = search(mirrors, request, mirrored, lookup, &mut entry, source)
-                    .await
-                    .unwrap_or_else(|unread| {
-                        refusal.get_or_insert(unread);
-                        None
-                    });
+        let requested = spelling::path(request.original.path_and_query.path()).into_owned();
+        let mut paths = vec![requested.clone()];
+        paths.extend(imported_path(&request.route, &mirrored.located));
+        for wanted in paths {
+            for number in 0..lookups(&wanted).len() {
+                let mut next = Some(if is_doubted { Source::Confirmed } else { Source::Stored });
+                while let Some((source, lookup)) =
+                    next.zip(lookups(&wanted).into_iter().nth(number))
+                {
+                    next = search(mirrors, request, mirrored, lookup, &mut entry, source)
+                        .await
+                        .unwrap_or_else(|unread| {
+                            refusal.get_or_insert(unread);
+                            None
+                        });
+                }
+                // A link to another path counts only with a digest, or else it would let an unverified file be stored despite `refusal`.
+                if entry.link.is_some() && (wanted == requested || entry.digest.is_some()) {
+                    return Ok(entry);
+                }
             }
-            if entry.link.is_some() {
-                return Ok(entry);
+            if entry.digest.is_some() {
+                break;
             }
         }
         let is_enough = is_listed && !mirrored.located.resource.is_located_by_index;
         refusal.filter(|_| !is_enough).map_or(Ok(entry), Err)
     };
     mirrored.listed.get_or_try_init(search).await
+}
+
+/// Returns the path by which a centre's index links to a file of another host, if the centre has imported that file. The centre serves the
+/// same bytes at both paths, so the link's digest applies to both. The link names no host, so it cannot satisfy `needs_link`.
+fn imported_path(route: &Route, located: &LocatedResource) -> Option<String> {
+    (located.elsewhere.is_some() && !located.needs_link && route.has_centre())
+        .then(|| format!("{}{}", route.settings.path, located.place.path))
 }
 
 /// Which copy of an index document to search.

@@ -311,9 +311,14 @@ impl Site {
                 .zip(expected)
                 .all(|(is_pulled, is_expected)| is_pulled || !is_expected)
         });
-        // A lock file names the wheel's own host, which the node's page does not. The office cannot verify that path and does not store it.
+        // A lock file names the wheel's own host, which the node's page does not.
         let wheel = &self.packages[model][version][0];
-        if self.node.is_some() && self.puller().found(&wheel.path).is_ok() {
+        let is_expected = if self.node.is_some() {
+            self.puller().found(&wheel.path).is_ok()
+        } else {
+            expected[1]
+        };
+        if is_expected {
             wait_until(&format!("the office serves {}", wheel.path), || {
                 Puller::new(office.data)
                     .found(&wheel.path)

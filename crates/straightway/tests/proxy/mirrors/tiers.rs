@@ -109,6 +109,27 @@ fn a_second_registry_is_reached_through_three_tiers_and_never_sees_the_token() {
 }
 
 #[test]
+fn a_wheel_of_another_host_is_verified_by_the_link_to_its_import() {
+    let other = Origin::start();
+    let on_other =
+        |project: &str| format!("-/{}/files/{project}-1.0-py3-none-any.whl", other.address);
+    let listing = |project: &str| {
+        page(&format!("/inner/files/{project}-1.0-py3-none-any.whl"), "wheel").into_bytes()
+    };
+    let files = vec![
+        ("simple/a/", listing("a")),
+        ("simple/b/", listing("b")),
+        (&*on_other("a").leak(), b"wheel".to_vec()),
+        (&*on_other("b").leak(), b"wrong".to_vec()),
+    ];
+    let (office, _centre) = office_of("pypi", &other, files);
+    assert_eq!(office.text(&format!("/pypi/{}", on_other("a")), &[]), "wheel");
+    let wrong = office.try_get(&format!("/pypi/{}", on_other("b")), &[]);
+    assert!(!wrong.is_ok_and(|answer| answer.status == 200));
+    assert_eq!(other.lines(), [""; 0]);
+}
+
+#[test]
 fn an_office_exports_the_files_of_other_hosts() {
     const WHEEL: &str = "/a-1.0-py3-none-any.whl";
     let service = Site::start();
