@@ -6,7 +6,7 @@ use http::HeaderName;
 /// `CDN-Cache-Control` (RFC 9213 §3); `http` has no constant for it.
 pub(crate) const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
 
-/// The operator's choices for a shared cache. Its methods are the rules of caching.
+/// The operator's settings for a shared cache. Its methods apply the HTTP caching rules with these settings.
 ///
 /// | method | question |
 /// |---|---|

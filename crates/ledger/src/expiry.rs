@@ -8,15 +8,15 @@ use crate::state::{Hold, HoldEnd};
 
 /// A lease ends after this time without a renewal.
 pub const LEASE_TIME: Duration = Duration::from_mins(5);
-/// An expired hold (protection from eviction) is released only after a grace period of `min(hold duration / GRACE_DIVISOR, MAX_GRACE)`, in
-/// case the clock is briefly wrong.
+/// Sets the grace period before an expired hold (a protection from eviction) is released: `min(hold duration / GRACE_DIVISOR, MAX_GRACE)`.
+/// The grace period stops a briefly wrong clock from releasing holds.
 const GRACE_DIVISOR: u64 = 100;
 /// Maximum grace period before an expired hold is released.
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
-/// Detects expired holds and leases, which both protect files from eviction. A monotonic clock measures how long each hold has been
-/// overdue, and how long each lease has gone unrenewed. Only the member responsible for expiry runs this watch, and a restart resets the
-/// timers.
+/// Detects when protection from eviction has expired. A hold protects files until a deadline, and a lease protects them for as long as it
+/// is renewed. The time since the deadline or the last renewal is measured with a monotonic clock, so a restart resets it. Only the member
+/// responsible for expiry runs this watch.
 #[derive(Debug, Default)]
 pub struct ExpiryWatch {
     /// The monotonic time at which each overdue hold or lease renewal was first seen.

@@ -63,7 +63,7 @@ impl RaftSink for Sender<(u64, Message)> {
     }
 }
 
-/// A channel without a limit, which a peer can fill faster than Raft empties it. Use it only with trusted peers.
+/// Queues messages on an unbounded channel. Use it only with trusted peers, because a peer can fill the channel faster than Raft drains it.
 impl RaftSink for UnboundedSender<(u64, Message)> {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
         let message = deserialize_raft_message_fast(message.payload)?;

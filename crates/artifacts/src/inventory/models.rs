@@ -23,8 +23,8 @@ struct FileKey<'a> {
     key: &'a StoredKey,
     /// The commit, branch or tag, as the client has named it.
     revision: String,
-    /// The commit that this key belongs to. `None` if the key stores a body instead of a URL mapping, if the mapping is no longer cached,
-    /// or if the commit was not needed and so not looked up.
+    /// The commit that this key belongs to. Set only for a key that maps a URL to a file, never for the key of a body. Also `None` if the
+    /// mapping is no longer cached, or if the lookup was skipped as unnecessary.
     commit: Option<String>,
     content: FileContent,
 }
@@ -115,8 +115,8 @@ pub(super) async fn list_versions(
     (drop_leftovers(repository, versions), targets.collect(), keys.sightings)
 }
 
-/// Drops the leftovers of removed commits from `versions`. A leftover is not kept, has no file list, branch or tag, and consists only of
-/// cache keys that other versions use.
+/// Drops removed commits that still appear in `versions` because other versions share their cache keys. A commit counts as removed if all
+/// its keys are shared, and it has no file list, branch, tag or eviction protection.
 fn drop_leftovers(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
     let is_kept = |artifact: &Artifact| {
         repository.keeps.iter().any(|keep| artifact.has_version(Some(&keep.version)))
@@ -162,8 +162,8 @@ impl<'a> ModelKeys<'a> {
         }
     }
 
-    /// Determines the commit, length and digest for each stored name entry (URL-to-file mapping). Usually the path contains the commit, and
-    /// that commit's file list has the digest. Stored headers are read only for the remaining entries.
+    /// Determines the commit, length and digest of each cached file URL. Usually the URL contains the commit, and that commit's file list
+    /// gives the digest. The stored response headers are read only if this shortcut fails.
     async fn read_names(&mut self, batch: &ProbeBatch) {
         let mut unread = Vec::new();
         let mut branches = HashSet::new();
@@ -228,8 +228,8 @@ impl<'a> ModelKeys<'a> {
     /// Returns the cache keys of other revisions that `commit` needs in order to serve `file`. An unchanged file is stored only once, so
     /// its body may be under another revision's URL.
     ///
-    /// The result covers that body and its URL-to-file mappings. If `commit` has no mapping for the file, it also covers all mappings with
-    /// the same digest.
+    /// The result has the key of that body, and the keys of the entries that map URLs to it. If `commit` has no such mapping for the file,
+    /// the result also includes every mapping with the file's digest.
     fn keys_needed_for(
         &self,
         commit: &str,

@@ -102,8 +102,8 @@ pub(super) async fn covered_responses(
     Some(covered)
 }
 
-/// Splits `key` into the origin's URL prefix and a `Subject` (repository, version and file). Returns `None` unless the repository matches
-/// `name`. `roots` lists the known URL prefixes, with `true` for mirrors of the same kind as `name`.
+/// If `key` belongs to a repository that matches `name`, splits it into the origin's URL prefix and a `Subject` (repository, version and
+/// file). `roots` lists the known URL prefixes. A prefix's flag is `true` if it belongs to a mirror of the same kind as `name`.
 fn subject_of<'a>(
     key: &ResponseKey<'a>,
     name: &ArtifactName,

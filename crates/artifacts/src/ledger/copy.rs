@@ -25,8 +25,8 @@ use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
 
-/// Maximum number of legacy keeps deleted per acquisition of the write lock. Each deletion needs a disk flush, and blocks ledger changes
-/// meanwhile.
+/// Maximum number of legacy keeps (eviction protection records from an earlier release) to delete before releasing the write lock. Each
+/// deletion needs a disk flush, during which the ledger cannot change.
 const MAX_RELEASES_PER_TURN: usize = 16;
 /// Maximum number of purge history entries that stay queued for a retry after a failed write. The newest entries beyond this limit are
 /// dropped.
@@ -84,8 +84,8 @@ pub(crate) struct WriteTurn<'a> {
 }
 
 impl LedgerCopy {
-    /// Loads the ledger from the cache, finishes work that a crash interrupted, and migrates legacy keeps, which an earlier release wrote.
-    /// Returns the ledger copy, the source that it was loaded from, and the legacy keeps.
+    /// Loads the ledger from the cache, and finishes work that a crash interrupted. Also migrates legacy keeps, the eviction protection
+    /// records of an earlier release. Returns the ledger copy, the source that it was loaded from, and the legacy keeps.
     pub(super) async fn open(
         storage: KeepStorage,
         is_member: bool,
@@ -283,8 +283,8 @@ impl WriteTurn<'_> {
         self.writer.store.mark_finished().await.unwrap_or_else(|error| log_write_failure(&error));
     }
 
-    /// Applies a change from the Raft log. If this is the ledger's first change, the ledger gets the ID `id`. The change is persisted last,
-    /// because the Raft log can replay it after a crash.
+    /// Applies a change from the Raft log. If this is the ledger's first change, the ledger gets the ID `id`. The change takes effect
+    /// before it is persisted. That is safe because it can be replayed from the Raft log after a crash.
     pub(super) async fn apply_from_log(
         &mut self,
         change: Change,
@@ -375,7 +375,7 @@ impl WriteTurn<'_> {
         discarder.discard_all(discards).await;
     }
 
-    /// Whether the cache protects any key from eviction, through the ledger or through keeps that an earlier release left.
+    /// Whether the cache protects any key from eviction, either through the ledger or through an earlier release's protection records.
     fn protects_any(&self) -> bool {
         !self.writer.protection.is_empty() || !self.writer.legacy_names.is_empty()
     }
@@ -485,8 +485,8 @@ impl WriteTurn<'_> {
         Ok(true)
     }
 
-    /// Protects the files of a provisional (unpersisted) ledger from eviction. First writes a marker, so that a restart does not mistake
-    /// the missing ledger for damage.
+    /// Protects the files of a provisional ledger from eviction. Such a ledger is not persisted, and after a restart, protected files
+    /// without a ledger would look like damage. To prevent that, a marker is written first.
     pub(super) async fn protect_provisionally(&mut self) -> Result<(), CacheError> {
         self.writer.store.mark_provisional().await?;
         self.protect_all().await
@@ -535,8 +535,8 @@ impl WriteTurn<'_> {
     }
 }
 
-/// Reads the cache's keeps (durable entries that hold the ledger's records and the protected keys), and rebuilds the ledger. The records
-/// are replayed while the other entries are still being read.
+/// Rebuilds the ledger from the cache's durable entries (keeps). Some entries hold the ledger's records, and others list the keys protected
+/// from eviction. Replaying the records runs concurrently with reading the other entries.
 async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));

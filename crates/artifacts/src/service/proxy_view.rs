@@ -29,8 +29,8 @@ impl ProxyView {
         Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
     }
 
-    /// Chooses the voter that fetches and stores the kept body or slice at `key`. Picks `preferred` if it has room, and otherwise the
-    /// highest-ranked reachable voter with room. Returns `None` if ordinary hashing should decide.
+    /// Chooses the voter that fetches and stores the eviction-protected body or slice at `key`. Picks `preferred` if it has room. Otherwise
+    /// picks a reachable voter with room by rendezvous hashing. `None` means that the key's ordinary owner should be used.
     fn choose_receiver(&self, key: &str, preferred: u64) -> Option<u64> {
         // Use ordinary hashing until the cluster has a ledger, because members of the previous release would choose a different voter.
         if self.ledger.standing() == Standing::Unswitched {

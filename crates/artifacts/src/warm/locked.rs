@@ -43,8 +43,8 @@ pub(super) fn url_to_node_path(node: &dyn Transport, url: &str) -> Option<String
     (!path.contains("/-/") && !path.contains('%')).then_some(path)
 }
 
-/// Maps a lock file's index `urls` to the paths to try on the node, in order. A URL that points to another server is replaced by all of the
-/// node's index paths (`known`), starting with the path that shares the most trailing segments with the URL.
+/// Maps a lock file's package index `urls` to an ordered list of paths to try on the node. If a URL points to another server, all of the
+/// node's index paths (`known`) are tried instead. Paths that share more trailing segments with that URL come first.
 pub(super) fn index_paths(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
     let mut paths = Vec::new();
     for url in urls {

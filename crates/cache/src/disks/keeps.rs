@@ -12,8 +12,8 @@ impl Disks {
     }
 
     /// Replaces a [`Keep`] (a record that protects objects from eviction), and redistributes its reserved space among the disks. Call this
-    /// once the objects are stored, and after a disk joins or leaves. The size limit is not enforced, so that a purge can update the record
-    /// even while a missing disk lowers that limit. `keep` must not reserve more space than before.
+    /// once the objects are stored, and after a disk joins or leaves. `keep` must not reserve more space than before, because the size
+    /// limit is not checked. A missing disk lowers that limit, so a check could stop a purge from updating the record.
     pub async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
         self.put_keep(keep, false).await
     }
@@ -159,7 +159,8 @@ async fn undo(name: &str, changed: Vec<(&RawDiskCache, Option<Keep>)>) {
     }
 }
 
-/// Scales the byte counts in one disk's [`CacheError::KeepTooLarge`] to the capacity of all disks.
+/// Converts one disk's [`CacheError::KeepTooLarge`] into an error for the whole cache. Multiplies the needed and allowed bytes by
+/// `capacity / disk_capacity`.
 fn scale_to_all_disks(error: CacheError, capacity: u64, disk_capacity: u64) -> CacheError {
     let CacheError::KeepTooLarge { needed, allowed, size } = error else { return error };
     let [needed, allowed] = [needed, allowed].map(|bytes| {

@@ -16,8 +16,8 @@ pub(super) struct SegmentSurvey<'a> {
     pub(super) kept: KeptSegments<'a>,
     /// Segments that were still being written at the last [`Self::refresh_order`]. They are added to `order` once they are closed.
     open: BTreeSet<u32>,
-    /// The first regions of segments that may be full of protected objects. They await a scan that decides whether to exclude them from
-    /// eviction.
+    /// The segments that may be full of eviction-protected objects, each identified by its first region (allocation unit). A later scan
+    /// decides whether to exclude them from eviction.
     maybe_kept: BTreeSet<u32>,
     /// The eviction history of each segment, keyed by the segment's first region.
     histories: HashMap<u32, History>,
@@ -27,8 +27,8 @@ pub(super) struct SegmentSurvey<'a> {
 #[derive(Debug, Default)]
 struct History {
     seq: u64,
-    /// The bytes in this segment that belong to evicted objects. They are left out of the estimated gain from compaction, because the
-    /// segment's remaining objects are probably cold too, and not worth copying.
+    /// The bytes of evicted objects in this segment. This dead space does not count as a reason to compact the segment. The remaining
+    /// objects are probably as cold as the evicted ones, and so are not worth copying.
     evicted_bytes: u64,
     /// The segment's live bytes when an attempt to empty it last failed, if any. Compaction is not retried until the live bytes fall below
     /// this value, because a failed compaction falls back to evicting live objects.
@@ -55,7 +55,8 @@ impl<'a> SegmentSurvey<'a> {
         }
     }
 
-    /// Pops the next segment to scan for kept (unevictable) objects, and returns its first region.
+    /// Pops the next segment to scan for objects that are protected from eviction. The segment is identified by its first region
+    /// (allocation unit).
     pub(super) fn next_maybe_kept(&mut self) -> Option<u32> {
         self.maybe_kept.pop_first()
     }
@@ -68,8 +69,8 @@ impl<'a> SegmentSurvey<'a> {
         })
     }
 
-    /// Chooses the segments that are cheapest to evict in order to free `regions` adjacent regions. Scans all segments, but is needed only
-    /// for files whose regions are at most 1 MiB.
+    /// Chooses the cheapest segments to evict in order to free a contiguous area of `regions` regions (the cache file's allocation units).
+    /// This scans all segments, but is needed only if the region size is at most 1 MiB.
     pub(super) fn choose_run(&mut self, regions: u32) -> Vec<u32> {
         let catalog = self.catalog;
         let pick = |kept: &KeptSegments<'_>| {

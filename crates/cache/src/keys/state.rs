@@ -12,8 +12,9 @@ use super::run::{SortedRun, blob_of};
 /// Maximum number of full memtables waiting to be written. Further memtables are dropped, and their entries are rebuilt later from the
 /// object headers.
 const MAX_FULL_SETS: usize = 2;
-/// How many IDs past the manifest's last sorted run are checked at startup for runs left by a crash. A run is written before the manifest
-/// lists it, so several can be unlisted: one from a merge, and one per memtable flushed at shutdown.
+/// The number of run IDs to probe at startup for sorted runs that the manifest does not list. A run is written before it is added to the
+/// manifest, so a crash can leave unlisted runs after the last listed ID. There can be one from a merge, and one per memtable flushed at
+/// shutdown.
 const MAX_UNLISTED_RUNS: u32 = 8;
 
 #[derive(Debug)]
@@ -29,13 +30,14 @@ pub(super) struct KeyIndexState {
     /// The output of the merge in progress, if any. The manifest lists it as obsolete, so that it is deleted after a crash.
     pub(super) merging: Option<RetiredRun>,
     next_run: u32,
-    /// The first object that may be missing from both the on-disk runs and the in-memory sets. `None` if the key index is complete.
+    /// The point from which stored objects may be missing from the key index, both on disk and in the memtables. `None` if the key index is
+    /// complete.
     pub(super) missing: Option<MissingSince>,
     /// Number of times that index entries were lost. If this changes during a rebuild, the rebuild is incomplete.
     pub(super) losses: u64,
-    /// Whether the run list on disk is out of date and must be rewritten.
+    /// Whether the on-disk manifest, which lists the sorted runs, is out of date and must be rewritten.
     pub(super) is_unlisted: bool,
-    /// Whether the run list has been loaded from disk since startup.
+    /// Whether the manifest, which lists the sorted runs, has been loaded from disk since startup.
     pub(super) is_loaded: bool,
     /// Whether the key index's worker thread has new work.
     pub(super) is_pending: bool,
@@ -69,8 +71,8 @@ impl KeyIndexState {
         }
     }
 
-    /// Installs the sorted runs loaded at startup. `stored` is the cache's count of stores at startup. If the runs were saved at a
-    /// different count, they may lack keys, so the key index is marked as incomplete.
+    /// Installs the sorted runs loaded at startup. `stored` is the startup value of a counter that increases with each stored object. If
+    /// the runs were saved at a different value, they may lack keys, so the key index is marked as incomplete.
     pub(super) fn load(&mut self, loaded: LoadedRuns, stored: u64) {
         if loaded.since != MissingSince::Stored(stored) {
             // Assume that any object may be missing. The counter restarts at a random value after a crash, so the difference says nothing.
@@ -152,8 +154,8 @@ impl RetiredRun {
         }
     }
 
-    /// Creates the cleanup entry for a merge's output run, so that the output can be deleted after a crash. The part count is an upper
-    /// bound.
+    /// Creates an entry for deleting a merge's output run if a crash interrupts the merge. The output's size is not known yet, so the entry
+    /// holds an upper bound on its number of parts.
     pub(super) fn for_merge_output(number: u32, inputs: &[Arc<SortedRun>]) -> Self {
         let parts: usize = inputs.iter().map(|run| run.parts.len()).sum();
         // Allow twice as many parts as the inputs have, because the output's blocks may be only half as full.
@@ -181,8 +183,8 @@ pub(super) struct LoadedRuns {
 }
 
 impl LoadedRuns {
-    /// Loads the run list and the first block of each part of each run. A damaged run is retired, and the whole key index must then be
-    /// rebuilt.
+    /// Loads the manifest and opens each sorted run that it lists. A run is stored in parts, and only the first block of each part is read.
+    /// If a run is damaged, it is marked for deletion, and the whole key index must be rebuilt.
     pub(super) fn read(blobs: &dyn BlobStore) -> Self {
         let list = RunList::read(blobs).unwrap_or_else(|error| {
             tracing::warn!(%error, "the list of key runs is damaged; the keys are collected again");

@@ -20,7 +20,7 @@ struct SegmentHashes {
 const STALE_HASH_SLACK: usize = 16;
 
 impl SegmentContents {
-    /// Adds the key hash `hash` to the list of the segment that starts at region `leader`.
+    /// Adds the key hash `hash` to a segment's list. `leader` identifies the segment by its first region (allocation unit).
     pub(crate) fn add(&mut self, leader: u32, hash: u64) {
         let hashes = &mut self.by_leader.entry(leader).or_default().hashes;
         if hashes.len() == hashes.capacity() {
@@ -31,8 +31,8 @@ impl SegmentContents {
         self.note_changed(leader);
     }
 
-    /// Records that an entry has left the segment that starts at region `leader`. Its hash stays listed until about half of the list is
-    /// stale. The list is then pruned to the hashes for which `is_here` returns true, so that overwrites cannot grow it without bound.
+    /// Records that an entry has left the segment identified by `leader`. Its hash is removed lazily: once about half of the segment's list
+    /// is stale, only the hashes that satisfy `is_here` are retained. Without this pruning, overwrites would grow the list without bound.
     pub(crate) fn remove(&mut self, leader: u32, is_here: impl Fn(u64) -> bool) {
         self.note_changed(leader);
         let Some(listed) = self.by_leader.get_mut(&leader) else { return };
@@ -52,7 +52,8 @@ impl SegmentContents {
         self.note_changed(leader);
     }
 
-    /// The key hashes of the extents in the segment that starts at region `leader`. May include stale and duplicate hashes.
+    /// The key hashes of the objects and body parts in a segment. `leader` identifies the segment by its first region (allocation unit).
+    /// May include stale and duplicate hashes.
     pub(crate) fn hashes(&self, leader: u32) -> &[u64] {
         self.by_leader.get(&leader).map_or(&[], |listed| &listed.hashes)
     }

@@ -69,7 +69,7 @@ pub(crate) struct RefusalCounters {
 }
 
 impl RefusalCounters {
-    /// Counts a refusal, and logs it if none of its kind was logged for a second.
+    /// Counts a refusal and logs it. Each kind of refusal is logged at most once per second.
     pub(crate) fn count(&self, why: Refusal, detail: impl fmt::Display) {
         if let Some(more) = self.count_at(why, Instant::now()) {
             tracing::warn!(reason = why.name(), count = more, "refused: {detail}");

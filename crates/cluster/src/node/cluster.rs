@@ -287,8 +287,8 @@ impl Cluster {
     }
 
     /// Appends up to 56 KiB of application data to the Raft log, optionally with a purge in the same entry. Each member passes the data to
-    /// [`crate::Observer::attached`], unless it skips the entry by installing a snapshot. Returns the number of purged objects, once no
-    /// member can serve reads without having applied the entry.
+    /// [`crate::Observer::attached`], unless it skips the entry by installing a snapshot. Waits until every member that can still serve
+    /// reads has applied the entry. Returns the number of purged objects.
     #[doc(hidden)]
     pub async fn append(
         &self,

@@ -47,8 +47,8 @@ impl Position {
 }
 
 impl ChangeId {
-    /// Derives a generation number for the cache keys that this change adds. The number reveals that a key was removed and added again, so
-    /// it only has to differ from the same key's earlier numbers.
+    /// Derives a generation number for the cache keys that this change adds. If a key is removed and added again, its new generation
+    /// reveals that. The number need not be globally unique, only different from the same key's earlier generations.
     pub(crate) fn generation(self) -> u32 {
         (self.ledger.0.wrapping_add(self.number) & u64::from(u32::MAX))
             .try_into()

@@ -25,9 +25,9 @@ use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Maximum number of times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
-/// Maximum number of rounds in one attempt to resume a body. Each round tries every applicable kind of request ([`Way`]). Further rounds
-/// happen only after a response with the same `Last-Modified` but another `ETag`. That suggests a load balancer, which may send a retry to
-/// the server that has the original `ETag`.
+/// Maximum number of rounds in one attempt to resume a body. Each round tries every applicable kind of request ([`Way`]). Extra rounds help
+/// behind a load balancer whose servers give one file different `ETag`s, because a retry may reach the original server. They run only after
+/// a response with the original `Last-Modified` but another `ETag`.
 const MAX_ROUNDS: usize = 3;
 /// The retry delays while the origin is unavailable. The total covers an origin restart but stays below clients' read timeouts.
 const RETRY_DELAYS_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
@@ -45,7 +45,8 @@ const VOLATILE_HEADERS: [&str; 9] = [
     "via",
 ];
 
-/// Requests the rest of one version of a response from the origin, after the first source was lost.
+/// Resumes a body from the origin after the cached copy or the original response has become unreadable. The remaining bytes must belong to
+/// the same version of the response.
 #[derive(Debug, Clone)]
 pub(crate) struct OriginFallback {
     pub(crate) bodies: Arc<BodyService>,
@@ -310,9 +311,8 @@ impl OriginFallback {
         is_same.then_some(bytes)
     }
 
-    /// Whether the headers `fields`, stored by another member, have the same witness as this body. The witness is the `ETag` or length that
-    /// the origin sent. Comparing it stops a URL that falsely claims a digest from reading another file's slices. Always true if either
-    /// body was imported.
+    /// Whether `fields`, the headers stored by another member, have the same origin `ETag` or length (the *witness*) as this body. Without
+    /// this check, a URL could claim another file's digest and so read that file's slices. Always true if either body was imported.
     pub(crate) fn has_witness_in(&self, fields: &HeaderMap) -> bool {
         witnesses_agree(self.head.headers(), fields)
     }

@@ -55,8 +55,9 @@ impl OwnReader<'_> {
         pinned.map(|pinned| pinned.revision).or(last)
     }
 
-    /// Resolves the request's revision from the artifact records, for use during an outage. Returns the request with that commit ID and the
-    /// record's spelling of the repository name. `last` is the commit that the hub last reported for the branch.
+    /// Resolves the requested revision to a commit during an outage, using the node's artifact records. Returns a copy of `request` with
+    /// that commit ID, and with the repository name spelled as in the record. `last` is the commit that the hub last reported for the
+    /// branch.
     pub(super) async fn recorded_commit(
         self,
         request: &HubRequest,
@@ -202,7 +203,7 @@ impl OwnReader<'_> {
     }
 
     /// Removes the repository descriptions and file lists cached for this reader's credentials, so that they are not served after the hub
-    /// has refused access. If `spares_kept` is true, kept responses stay.
+    /// has refused access. If `spares_kept` is true, responses that are protected from eviction are not removed.
     pub(super) async fn remove_cached_metadata(
         self,
         repository: &HubRepository,

@@ -27,8 +27,8 @@ struct HasPublicLinks;
 #[derive(Clone)]
 pub(super) struct RewrittenFromStore;
 
-/// Rewrites the links in `response` to the node's public address. A stored or generated page of up to `max_bytes` is rewritten into a
-/// buffer instead of being streamed, so that the thread can reuse the result.
+/// Rewrites the links in `response` to the node's public address. If the page is stored or generated and has at most `max_bytes`, the
+/// result is buffered instead of streamed. This thread can then reuse it for later requests.
 pub(super) async fn use_public_links_now(
     response: &mut ProxyResponse,
     request: &ProxyRequest,

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 const MIN_DOCUMENT_BYTES: usize = 16 << 10;
 /// The memory limit for all cached file lists. It is enough for the 200,000 files that a bundle can have.
 const MAX_BYTES: u64 = 64 << 20;
-/// How long a list is reused. It must expire, because neither an eviction nor the end of an outage changes its key.
+/// How long a cached file list is reused. An eviction or the end of an outage can make a list outdated without changing its cache key, so
+/// lists must expire.
 const LIST_TTL: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
@@ -39,7 +40,8 @@ impl RecordedLists {
         }
     }
 
-    /// Hashes `state` into the key of a list. `state` has to change with each import, purge and reload.
+    /// Hashes `state` into the cache key for a file list. `state` must change with each import, purge and reload, so that an outdated list
+    /// is no longer found.
     pub(super) fn key(&self, state: impl Hash) -> u64 {
         self.hasher.hash_one(state)
     }

@@ -148,7 +148,8 @@ impl MirrorService {
         })
     }
 
-    /// Serves an imported file whose path refers to a host that the exporting node allowed, but this mirror does not.
+    /// Serves an imported file whose path names an upstream host that this mirror does not allow. Such a path comes from the node that
+    /// exported the file, which did allow that host.
     async fn file_of_other_site(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -233,8 +234,8 @@ pub(crate) fn answer_without_origin(
 }
 
 impl<'a> MirrorVisit<'a> {
-    /// Creates the state for handling one request. If another cluster member sent the request, also returns the part of the resource that
-    /// the member wants.
+    /// Creates the state for handling one request. If another cluster member sent the request, the second value says which cache entry it
+    /// wants: the headers, the body or the whole response.
     pub(super) fn new(
         mirrors: &'a Arc<MirrorService>,
         client: &'a ProxyRequest,
@@ -305,8 +306,8 @@ impl<'a> MirrorVisit<'a> {
         Ok(response)
     }
 
-    /// Returns which cache entry to request first: the headers alone or the whole response. May also return an anonymous request whose
-    /// cached response can be used instead.
+    /// Chooses which cache entry to request first: the headers alone or the whole response. The second value is an optional request for the
+    /// same resource without credentials. Its cached response can serve as a substitute.
     pub(super) fn first_steps(&self) -> (MirrorStep, Option<MirrorRequest>) {
         let is_personal = self.mirrored.credentials.is_some();
         let (first_step, for_all) = match self.mirrored.form() {
@@ -328,8 +329,8 @@ impl<'a> MirrorVisit<'a> {
         self.mirrored.credentials.is_none() || self.mirrored.class() == Class::Immutable
     }
 
-    /// Makes the first cache request, and returns its kind and its response. A cached anonymous response is used instead if the resource is
-    /// immutable or the origin fails.
+    /// Requests the first cache entry needed: either the headers alone or the whole response. Returns the kind of entry, and the response.
+    /// If the resource is immutable or the origin fails, a response cached for anonymous clients can be returned instead.
     async fn run_first_step(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let (first_step, anonymous) = self.first_steps();
         if let Some(anonymous) = anonymous.as_ref().filter(|_| self.prefers_anonymous())
@@ -375,8 +376,8 @@ impl<'a> MirrorVisit<'a> {
         Ok((step, answer?))
     }
 
-    /// Finds a cached, possibly stale response to serve during an outage. Tries `client_step` with the client's credentials, then
-    /// `anonymous`. Also returns the kind of request that matched.
+    /// Finds a cached, possibly stale response to serve during an outage. First looks up the entry of kind `client_step` that is cached for
+    /// the client's credentials. Then tries `anonymous`, a request without credentials. Returns the kind of entry found, and the response.
     async fn find_last_good(
         &self,
         client_step: Option<&MirrorStep>,
@@ -403,8 +404,8 @@ impl<'a> MirrorVisit<'a> {
         name_grants_access(named, body.head.headers()).then_some(body)
     }
 
-    /// Replaces `named` with the previous file version's headers, if only that version's body is cached. Used during an outage, for both
-    /// `HEAD` and `GET`.
+    /// Falls back to a file's previous version during an outage, for both `HEAD` and `GET`. `named` holds the current version's headers. If
+    /// the current body is missing but the previous body is cached, `named` is replaced with the previous version's headers.
     async fn use_complete_version(&self, named: &mut HeaderMap) {
         if let Some(former) = former::extract_headers(named)
             && self.stored_body_of(named).await.is_none()
@@ -502,8 +503,8 @@ pub(super) fn locate(request: &ProxyRequest) -> MirrorRouting {
     request.route.locate(&request.uri, accept.unwrap_or_default())
 }
 
-/// Whether the status is below 400, or blames the request itself (such as 412 or 416). False for a missing resource, denied access or an
-/// outage.
+/// Whether the response counts as having found the resource. True for a status below 400, and for errors about the request itself, such as
+/// 412 or 416. False for a missing resource, denied access or an outage.
 fn is_found(response: &ProxyResponse) -> bool {
     matches!(
         StatusClass::from_status(response.head.status()),

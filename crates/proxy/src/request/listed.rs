@@ -70,8 +70,8 @@ impl ProxyRequest {
             .eq(percent_decode_str(self.original.path_and_query.path()))
     }
 
-    /// Returns the response's URL if a write to its repository could make it outdated. This applies to a mirror's mutable resources, such
-    /// as tags, and to cached errors such as 404.
+    /// Returns the response's URL if a write to the repository could invalidate the response. That is the case for a mirror's mutable
+    /// resources, such as tags, and for cached errors such as 404.
     pub(crate) fn mutable_url(&self, head: &Stored) -> Option<&str> {
         let located = &self.mirrored.as_ref()?.located;
         (located.resource.class == Class::Revalidate || head.status() != StatusCode::OK)

@@ -68,8 +68,8 @@ impl Route {
         Some(format!("{}{}", keys.root, url.strip_prefix(&self.origin_url()?)?))
     }
 
-    /// Returns `keys`, which were saved under an earlier configuration, if the route should go on using them. Returns `None` if they match
-    /// the current settings, or if the route's cache keys contain the client's host.
+    /// Decides whether the route goes on using `keys`, the key prefixes saved under an earlier configuration. Returns `None` if the current
+    /// settings give the same prefixes. Also returns `None` if the route's cache keys contain the host that the client requested.
     pub(super) fn keys_to_inherit(&self, keys: Option<MirrorKeys>) -> Option<MirrorKeys> {
         keys.filter(|keys| *keys != self.ends() && self.settings.host_header != HostHeader::Client)
     }

@@ -14,8 +14,9 @@ use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 
-/// A marker for key prefixes that only other cluster members protect from eviction. Such a prefix appears in this member's list of
-/// protected prefixes with the marker in front. No real key starts with the marker, so the entry protects nothing locally.
+/// Marks a key prefix that other cluster members protect from eviction, but this member does not. This member adds
+/// `KEPT_ELSEWHERE + prefix` to its own list of protected prefixes. No real key starts with the marker, so the entry protects nothing
+/// locally.
 pub const KEPT_ELSEWHERE: char = '\u{2}';
 /// Maximum number of related cache entries to examine when summarizing what is stored for a URL. These entries, such as variants, have keys
 /// of the form `URL#...`.

@@ -74,8 +74,8 @@ impl<'a> TokenLogin<'a> {
         Self { tokens, registry, scope, credentials, granted: Mutex::default() }
     }
 
-    /// Returns the token's cache key, a hash of the registry, server, scope and credentials. `elsewhere` is the URL of a server that must
-    /// not receive the credentials, or `None` for the origin.
+    /// Returns the token's cache key, a hash of the registry, server, scope and credentials. `elsewhere` is `None` for the origin, and
+    /// otherwise the URL of another server. That server must not receive the credentials, so its key omits them.
     fn key(&self, elsewhere: Option<&Uri>) -> [u8; 32] {
         let server =
             elsewhere.and_then(|url| Some(format!("{}://{}", url.scheme()?, url.authority()?)));

@@ -38,9 +38,9 @@ pub(super) fn check_client(exchange: &Exchange, parts: &Parts) -> Option<Problem
     check_rate_limit(exchange)
 }
 
-/// Records in `exchange` whether another cluster member forwarded the request, and for which client. Proxied requests call this because
-/// [`check_request`] may skip that step to keep cache hits fast. It does nothing if trusted proxies or rate limits are configured, since
-/// the step has then already run.
+/// Records in `exchange` whether another cluster member forwarded the request, and for which client. Call this for proxied requests,
+/// because [`check_request`] may skip identifying the client to keep cache hits fast. If trusted proxies or rate limits are configured, the
+/// client is already identified, and this does nothing.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     if node.cluster().is_some() && node.requests.trust_proxy.is_empty() && node.rates.is_none() {
@@ -80,8 +80,8 @@ fn check_rate_limit(exchange: &Exchange) -> Option<Problem> {
     Some(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).with(RETRY_AFTER, seconds.into()))
 }
 
-/// Returns a 401 or 403 error if the client may not read the requested path. Health checks are exempt, because load balancers send them
-/// without a token. The `GET` handler checks access to that path itself.
+/// Returns a 401 or 403 error if the client may not read the requested path. The health check path is exempt, because load balancers send
+/// no token. Access to the health check path is checked later, in the `GET` handler.
 pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
     let is_listed =
@@ -131,8 +131,8 @@ pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
 /// Checks the client's address against the `allow_clients` list of the matching route, or against the node-wide list if the request is for
 /// an uploaded object.
 ///
-/// Returns `Some(true)` if the route lists the client, which then needs no token, and `Some(false)` if the client is not listed. `None`
-/// leaves the decision to the token check: either there is no list, or a listed client is requesting an uploaded object.
+/// Returns `Some(true)` if the route lists the client, which then needs no token. Returns `Some(false)` if the list excludes the client.
+/// Returns `None` if there is no list, or if a listed client requests an uploaded object. With `None`, the normal token check decides.
 fn check_allow_clients(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);
@@ -174,8 +174,9 @@ fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem
     Ok(node.tokens.is_private(path) || aliases.iter().any(|alias| node.tokens.is_private(alias)))
 }
 
-/// Converts a Xet request (Hugging Face's download protocol) into a plain request for the same file, for checking access. The Xet token is
-/// replaced by the access token that the client used to obtain it. Returns `None` for other requests.
+/// Converts a request in Xet, Hugging Face's download protocol, into a plain request for the same file, so that access can be checked. The
+/// client has exchanged an access token for a Xet token, and the plain request carries that original access token. Returns `None` for other
+/// requests.
 fn resolve_xet_request(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
     let origins = node.proxy().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
     let route = proxied::find_route(node, origins, parts).ok()??;

@@ -76,8 +76,9 @@ pub(crate) struct ObjectHeaders {
     /// How many headers at the start of `kept` are also sent in a 304 response.
     repeated: usize,
     shared_second: bool,
-    /// Whether the `Age` header reports the time since the object was stored. This is false if the upload's caching headers set a lifetime
-    /// other than the object's TTL. `Age` is then always 0, so that clients get that full lifetime with each response.
+    /// Whether the `Age` header reports the time since the object was stored. If false, `Age` is always 0. That applies to an object
+    /// uploaded with caching headers whose lifetime differs from its TTL. Each response then gives clients the full lifetime from those
+    /// headers.
     ages: bool,
     stored_ms: u64,
     last_modified_ms: u64,

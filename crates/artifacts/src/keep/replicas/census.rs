@@ -71,8 +71,8 @@ impl StemCensus {
         self.current_versions().iter().any(|sources| sources[0].1.len > 0 && is_whole(sources))
     }
 
-    /// Whether the file under the key prefix `stem` has fewer replicas than `placement` assigns to the voters that responded. If so,
-    /// copying is still pending.
+    /// Whether the file under the key prefix `stem` still needs more replicas. `placement` assigns the replicas to voters. Only the voters
+    /// that responded count towards the target.
     pub(in crate::keep) fn lacks_replicas(&self, stem: &str, placement: &Placement) -> bool {
         self.least_replicated(FileParts::default(), |id| placement.has_voter(id)).is_some_and(
             |(replicas, place)| {

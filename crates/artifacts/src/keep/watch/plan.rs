@@ -25,8 +25,8 @@ const WORK_TIME_DIVISOR: u32 = 100;
 const REPORT_TIME_PER_ITEM: Duration = Duration::from_micros(10);
 /// How often a member asks the other members for their lists of lost files.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The number of members that a periodic job may call per interval in an idle cluster. In a larger cluster the interval is lengthened, so
-/// that the average rate of calls stays within this limit.
+/// The average number of members that a periodic job may call per interval while the cluster is idle. If there are more members to call,
+/// the job runs less often to stay within this rate.
 const CALLS_PER_INTERVAL: usize = 4;
 /// How long the set of reachable members must be stable before lost files are refetched. Long enough that a member's restart triggers no
 /// downloads.
@@ -110,8 +110,8 @@ pub(super) struct WatchPlan {
     census: Schedule,
     /// The ledger items that the next scan for lost files must cover.
     unsure: ItemSelection,
-    /// Whether the cache has stored objects since the last scan for lost files. A lost file may be among the new objects, so the next scan
-    /// rechecks the incomplete items.
+    /// Whether the cache has stored objects since the last scan for lost files. If so, a lost file may have been stored again, so the next
+    /// scan rechecks the ledger items that were incomplete.
     has_new_stores: bool,
     damaged: BTreeMap<ItemId, Trouble>,
     /// The retry queue for refetching damaged items, ordered by time. An entry is stale unless its time equals `next_attempt` in the item's

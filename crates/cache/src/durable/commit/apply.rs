@@ -104,7 +104,8 @@ impl DurableState {
         parts.into_iter().filter_map(place).collect()
     }
 
-    /// Updates the removal counters and notifies the observer, depending on `why`. `found` is true if the key was in the index.
+    /// Counts a removal and reports it to the cache's event listener. The cause `why` determines which counter and event apply, if any.
+    /// `found` is true if the key was in the index.
     fn report_removal(&self, why: RemovalCause, found: bool) {
         match why {
             RemovalCause::Swept => {}

@@ -18,8 +18,7 @@ use crate::store::BoxFuture;
 
 /// How long a request to join waits for a leader. The node that joins gives up after ten seconds, and may ask again.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of members that one voter ticket can bring a new cluster up to. Once the cluster has this size, each voter ticket admits one
-/// node.
+/// A new cluster can reuse one voter ticket until it has this many members. After that, each voter ticket admits one node.
 const INITIAL_CLUSTER_SIZE: usize = 3;
 /// Number of learners that one ticket admits. This is the maximum of the ticket's use counter.
 const LEARNERS_PER_TICKET: u8 = u8::MAX;

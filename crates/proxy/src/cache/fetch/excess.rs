@@ -38,8 +38,8 @@ impl OriginFetch {
         None
     }
 
-    /// Whether concurrent clients may share the download of a body that is too large to cache. Sharing buffers bytes in the cache, so it is
-    /// off if the operator has set a size limit.
+    /// Whether concurrent clients may share the download of a body that is too large to cache. A shared download uses the cache as a
+    /// buffer, so sharing is disabled if the operator has limited the object size.
     pub(super) fn may_share_oversized(&self) -> bool {
         self.cache.store.has_default_limit()
             && self.request.route.settings.max_object.is_none()

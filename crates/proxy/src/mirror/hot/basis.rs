@@ -15,14 +15,17 @@ const DERIVED_LIFETIME: Duration = Duration::from_secs(1);
 /// The inputs of a mirror's answer. The answer may be reused while none of them changes.
 #[derive(Debug, Clone)]
 pub(in crate::mirror) struct AnswerBasis {
-    /// The stored response that supplies the headers. `None` if the answer is *derived*, meaning that it may depend on any stored response.
+    /// The stored response that supplies the headers. `None` for a *derived* answer, which the node has generated and which may depend on
+    /// any stored response.
     pub(super) head: Option<FreshSource>,
     /// The stored response that supplies the body, if it is a different cache entry than `head`.
     pub(super) body: Option<FreshSource>,
     pub(super) watches: Vec<ChangeWatch>,
-    /// Set if the response is a package index. Reusing the response must update the time when this index was last served.
+    /// If the response is a package index, the record of when that index was last served. Each reuse of the response must update this
+    /// record.
     pub(super) index: Option<Weak<ServedIndex>>,
-    /// The maximum time for which the response may be reused. `None` if only `head` and `body` limit it.
+    /// The maximum time for which the response may be reused. If `None`, the only time limit is the freshness of the stored responses
+    /// `head` and `body`.
     pub(super) lifetime: Option<Duration>,
     pub(super) pull: Option<Pull>,
 }
@@ -31,13 +34,14 @@ pub(in crate::mirror) struct AnswerBasis {
 #[derive(Debug, Clone)]
 struct NameSource(FreshSource);
 
-/// Response extension that allows a generated response to be reused for this long, because no origin would be contacted in that time.
+/// Response extension that says how long a generated response may be reused. Within that time, generating the response again would not
+/// contact an origin either.
 #[derive(Debug, Clone)]
 struct DerivedFor(Duration);
 
 impl AnswerBasis {
-    /// Attaches an [`AnswerBasis`] to the final response, which makes it reusable. Does nothing unless the response came only from fresh
-    /// cache hits or is marked with [`DerivedFor`].
+    /// Makes the final response reusable for later requests by attaching an [`AnswerBasis`]. The response must come entirely from fresh
+    /// cache hits, or be marked with [`DerivedFor`]. Any other response gets no basis.
     pub(in crate::mirror) fn attach(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
         let (head, body, lifetime) = match (extensions.remove::<FreshSource>(), extensions.remove())
@@ -57,8 +61,8 @@ impl AnswerBasis {
         response.head.extensions_mut().insert(DerivedFor(DERIVED_LIFETIME));
     }
 
-    /// Marks `response`, which is sent instead of `replaced`, as briefly reusable. Reuse ends no later than `replaced` becomes stale,
-    /// because the origin must then be asked.
+    /// Allows `response` to be reused briefly for later requests. `response` is a substitute for the cached response `replaced`. It cannot
+    /// be reused once `replaced` is stale, because the origin must then be contacted.
     pub(in crate::mirror) fn mark_derived_from(
         replaced: &ProxyResponse,
         response: &mut ProxyResponse,
@@ -69,8 +73,8 @@ impl AnswerBasis {
         }
     }
 
-    /// Records that `body` was found through the cache entry `named`, so that reuse depends on both. If `named` was not a fresh hit, `body`
-    /// is not reusable.
+    /// Makes reuse of the response `body` also depend on `named`, the headers-only cache entry that pointed to it. If `named` was not a
+    /// fresh hit, `body` cannot be reused at all.
     pub(in crate::mirror) fn link_name_to_body(
         named: &mut ProxyResponse,
         body: &mut ProxyResponse,

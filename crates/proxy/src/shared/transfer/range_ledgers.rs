@@ -16,7 +16,7 @@ use crate::store::journal_file::JournalFile;
 
 /// Maximum number of checksum pages across all files. They take 32 MiB, and cover 1 TiB of file content.
 const MAX_PAGES: usize = 65_536;
-/// Maximum number of files tracked by a [`RangeLedger`]. Each takes less than 1 KiB, excluding its checksums.
+/// Maximum number of tracked files, each with its own [`RangeLedger`]. A ledger takes less than 1 KiB, excluding its checksums.
 const MAX_LEDGERS: usize = 8192;
 /// [`MAX_PAGES`] and [`MAX_LEDGERS`] are enforced each time this many checksum pages or files have been added.
 const ADDITIONS_PER_SWEEP: usize = 512;
@@ -126,8 +126,9 @@ impl LedgerTable {
         }
     }
 
-    /// Evicts ledgers (the checksums of one file each) until `max_pages` and `max_ledgers` are met. The least recently used go first, and
-    /// active downloads with unverified bytes go last. A ledger that a response still uses stays in the table, but may lose its checksums.
+    /// Evicts per-file checksum ledgers until the table is within `max_pages` and `max_ledgers`. Evicts in LRU order, except that active
+    /// downloads with unverified bytes go last. If a response still uses a ledger, the ledger stays in the table but may lose its
+    /// checksums.
     fn sweep(&mut self, max_pages: usize, max_ledgers: usize, now: Instant) {
         self.ledgers
             .retain(|_, ledger| ledger.sender_count() > 1 || ledger.borrow().is_needed(now));
