@@ -53,9 +53,9 @@ impl Stored {
 
     /// Returns this response's content coding, if the response can be shared with requests that have a different `Accept-Encoding`.
     ///
-    /// An uncompressed response is shared only if it has an `ETag` and the origin chose it even though the request accepted `gzip`. If
-    /// `gzip` was not accepted, a compressed version may exist. Revalidation might not reveal that version, because some origins use one
-    /// `ETag` for all codings.
+    /// An uncompressed response is shared only if it has an `ETag` and was fetched by a request that accepted `gzip`. If that request did
+    /// not accept `gzip`, the origin may have a compressed version that other clients should get. Revalidation might not reveal that
+    /// version, because some origins use one `ETag` for all codings.
     pub fn shared_coding(&self) -> Option<&[u8]> {
         let offered = self.offered_codings()?;
         let mut lines = self.headers.get_all(CONTENT_ENCODING).iter().map(HeaderValue::as_bytes);
@@ -65,9 +65,9 @@ impl Stored {
         (was_chosen && offered.contains(&coding) && lines.next().is_none()).then_some(coding)
     }
 
-    /// Whether this response's content coding can be served to `request` without asking the origin. The request must accept the coding. A
-    /// response with an `ETag` also does not match if `request` accepts more codings than were offered to the origin, because revalidating
-    /// it might yield a better coding.
+    /// Whether this response's content coding can be served to `request` without asking the origin. `request` must accept the coding. If
+    /// the response has an `ETag`, the origin must also have been offered every coding that `request` accepts. Otherwise a revalidation
+    /// might yield a better coding.
     pub(crate) fn has_coding_for(&self, request: &HeaderMap) -> bool {
         let Some((offered, wanted)) = self.offered_codings().zip(accepted_codings(request)) else {
             return false;

@@ -240,8 +240,8 @@ fn is_confirmed_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
         && !is_refuted_by_head(stored, response)
 }
 
-/// Whether the `HEAD` response shows that `stored` has changed. Also true if the response cannot update `stored`, because either status is
-/// not 200 or the merged headers would be too large.
+/// Whether a `HEAD` response makes `stored` outdated. It does if its `ETag`, `Last-Modified` or `Content-Length` differs. It also does if
+/// one of the two responses is not a 200, or if their merged headers would be too large.
 fn is_refuted_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
     let differs = |name: &HeaderName| {
         let new = response.headers.get(name);

@@ -105,8 +105,8 @@ impl KeyUser {
     }
 }
 
-/// Records that an item or lease uses a cache key. These entries sort by reserved bytes, largest first, so a key's first entry gives its
-/// largest reservation.
+/// Records that a ledger item or lease uses a cache key. The entries for one key are sorted by the bytes that they reserve, largest first.
+/// The first entry therefore gives the key's largest reservation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyUse {
     /// The bytes reserved for the key. `None` if this item or lease does not protect the key from eviction.
@@ -157,7 +157,7 @@ impl KeyUses {
         self.index.get(key).find_map(|key_use| key_use.generation)
     }
 
-    /// Returns the items and leases that use `key`, or any prefix of `key` that ends before a `#`.
+    /// Returns the ledger items and leases that cover `key`. For the key `a#b#c`, these are the ones that list `a`, `a#b` or `a#b#c`.
     pub(crate) fn users<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a KeyUser> {
         stems_of(key).flat_map(|stem| self.index.get(&stem.into())).map(|key_use| &key_use.user)
     }

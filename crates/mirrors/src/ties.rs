@@ -16,8 +16,8 @@ pub struct PathTies {
 pub enum NodeDuty {
     /// When this index changes, also refresh the cached [files that it lists](crate::Preset::members).
     RenewMembers,
-    /// The path is a checksum file. The node [computes](crate::Preset::checksum) it from the index that the client received, so that the
-    /// two match.
+    /// The path is the checksum file of an index document. The node [computes](crate::Preset::checksum) the checksum from the version of
+    /// the index that the client received, so that the two match.
     ComputeChecksum,
     /// The node [rewrites the response](crate::Preset::with_login) to tell clients whether they must authenticate, as with Cargo's
     /// `auth-required`.

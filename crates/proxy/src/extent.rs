@@ -36,8 +36,8 @@ pub fn is_part(status: StatusCode, fields: &HeaderMap) -> bool {
 /// Corrects the status and `Content-Range` of a `GET` or `HEAD` response to match its body. `asked` holds the request headers. Returns the
 /// expected body length if only `Content-Range` states it.
 ///
-/// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. `takes_any_part` is true if the client
-/// may have selected a part without `Range`, for example with a query.
+/// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. Set `takes_any_part` to accept a 206 even
+/// though the request has no `Range`. A client may have requested a range in another way, for example with a query.
 pub(crate) fn normalize_range(
     asked: &HeaderMap,
     head: &mut response::Parts,
@@ -129,7 +129,8 @@ impl StatedRange {
             .filter(|range| !range.bytes.is_empty())
     }
 
-    /// Whether the range, or the body length `len`, covers the whole file.
+    /// Whether the response holds the whole file. It does if this range spans the file, or if the body length `len` equals the file's
+    /// length.
     fn is_whole(&self, len: Option<u64>) -> bool {
         self.total.is_some_and(|total| self.bytes == (0..total) || len == Some(total))
     }

@@ -45,8 +45,8 @@ struct Token {
     access: TokenAccess,
     /// The path prefixes that the token is limited to. `None` if the token is valid for all paths.
     paths: Option<PathPrefixes>,
-    /// Lets event feed subscriptions detect that their token was revoked: each holds a weak reference to this `Arc`. A reload drops it if
-    /// the token loses feed access or its access level is lowered.
+    /// Lets event feed subscriptions detect that their token was revoked. Each subscription holds a weak reference to this `Arc`. A reload
+    /// drops the `Arc` if the token loses feed access or its access level is lowered.
     permits: Arc<()>,
 }
 

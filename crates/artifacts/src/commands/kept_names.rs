@@ -10,7 +10,7 @@ use crate::ledger::ledger_purge;
 /// Maximum number of artifact names in a response.
 const MAX_NAMES: usize = 100;
 
-/// The kept artifacts that a purge or removal affects. An empty value serializes to no JSON fields.
+/// The eviction-protected artifacts that a purge or removal affects. An empty value serializes to no JSON fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptNames {

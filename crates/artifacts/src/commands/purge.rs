@@ -42,7 +42,7 @@ impl Artifacts {
         )
     }
 
-    /// Returns the kept artifacts that [`Self::purge`] would affect now, without changing anything.
+    /// Returns the eviction-protected artifacts that [`Self::purge`] would affect now, without changing anything.
     ///
     /// # Errors
     /// This member may lack changes of its cluster's ledger.
@@ -56,7 +56,8 @@ impl Artifacts {
         })
     }
 
-    /// Returns the keys of the kept responses that a tag purge matches. Empty for other kinds of purge.
+    /// For a purge by tag, returns the keys of the matching responses that are protected from eviction. For other purges, returns an empty
+    /// list.
     async fn tagged_keys(&self, what: &Purge) -> Vec<String> {
         match what {
             Purge::Tag(tag) if self.ledger.protects_any() => self.keeps.tagged_keys(tag).await,
@@ -134,8 +135,9 @@ impl Artifacts {
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 
-    /// Runs a purge on a standalone node. `forms` is applied to the cache, and `purges` and `tagged_keys` to the ledger. Holds the ledger
-    /// lock until the cache is purged, so that no concurrent command starts to rely on a file that is about to be removed. Not cancel-safe.
+    /// Runs a purge on a standalone node. `forms` lists the purges for the cache. `purges` and `tagged_keys` select the files to remove
+    /// from the ledger. The ledger stays locked until the cache is purged, so that no concurrent command starts to rely on a file that is
+    /// about to be removed. Not cancel-safe.
     async fn purge_standalone(
         &self,
         forms: Vec<Purge>,
@@ -185,7 +187,8 @@ impl Artifacts {
         Ok(total)
     }
 
-    /// Marks the cached origin responses that match `what` as stale, without removing them. Kept responses stay kept.
+    /// Marks the cached origin responses that match `what` as stale, without removing them. Their protection from eviction, if any, is
+    /// unaffected.
     #[inline(never)]
     pub fn purge_softly(&self, what: Purge) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(async move {

@@ -11,7 +11,7 @@ use straightway_mirrors::record::{StoredRecord, TagTarget};
 use super::messages::{HoldSummary, KeepSummary};
 use crate::ledger::ItemSelection;
 
-/// A snapshot of one kept ledger item (a version or a set of paths), usable without holding the ledger's lock.
+/// A copy of one artifact version or set of paths that the ledger protects from eviction. It can be used without holding the ledger's lock.
 #[derive(Debug)]
 pub(super) struct HeldItem {
     pub(super) id: ItemId,
@@ -27,8 +27,8 @@ pub(super) struct RepositoryItems {
 }
 
 impl HeldItem {
-    /// Returns the first kept item that `items` selects and whose ID is greater than `earlier`. Starts at the beginning of the ledger if
-    /// `earlier` is `None`.
+    /// Steps through the eviction-protected ledger items in the selection `items`, in ID order. Returns the next item after the ID
+    /// `earlier`, or the first item if `earlier` is `None`.
     pub(super) fn next_after(
         ledger: &Ledger,
         items: &ItemSelection,
@@ -52,7 +52,8 @@ impl HeldItem {
     }
 }
 
-/// Returns the name under which a kept ledger item is shown to operators, or `None` if the item is not kept.
+/// Returns the name under which operators see this ledger item's eviction exemption. Returns `None` if the item is not protected from
+/// eviction.
 pub(super) fn keep_name(item: &Item) -> Option<&Text> {
     item.holds().max_by_key(|hold| hold.end).map(|hold| &hold.name)
 }
@@ -65,7 +66,8 @@ pub(super) fn end_ms(end: HoldEnd) -> u64 {
     }
 }
 
-/// Builds the summary of the keep `name`. There are several `items` if the same version is kept at several mirrors.
+/// Builds the summary of the keep (eviction exemption) `name`. There are several `items` if the same artifact version is protected at
+/// several mirrors.
 pub(super) fn summary(name: &str, items: &[&Item]) -> KeepSummary {
     let holds = || items.iter().flat_map(|item| item.holds());
     let files = || items.iter().flat_map(|item| item.files());
@@ -96,7 +98,8 @@ pub(super) fn hold_summary(hold: &Hold) -> HoldSummary {
     HoldSummary { kind, owner: owner.map(ToString::to_string), until_ms }
 }
 
-/// Builds one summary per keep from `items`, sorted by name. Skips items that are not kept.
+/// Builds one summary for each keep (a named eviction exemption) among the ledger's `items`, sorted by name. Skips items that are not
+/// protected from eviction.
 pub(super) fn summaries<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<KeepSummary> {
     let mut by_name = BTreeMap::<_, Vec<_>>::new();
     for item in items {
@@ -134,7 +137,7 @@ pub(crate) fn versions_of<'a>(
     })
 }
 
-/// Returns the ledger items that are kept under exactly this name.
+/// Returns the ledger items (artifact versions or sets of paths) whose eviction exemption has exactly this name.
 pub(super) fn items_kept_as<'a>(ledger: &'a Ledger, name: &str) -> Vec<&'a Item> {
     let mut ids = vec![ItemId::Paths(name.into())];
     if let Ok(parsed) = name.parse::<ArtifactName>()

@@ -124,8 +124,8 @@ impl Discarder<'_> {
     }
 }
 
-/// Converts `discard` into cache purges, without checking whether the responses are still in use. Returns an empty list for a discard by
-/// login or by artifact name, which no purge can express.
+/// Converts `discard`, the ledger's instruction to delete responses, into cache purges. Does not check whether the responses are still in
+/// use. Returns an empty list if `discard` selects responses by login or by artifact name, because a purge cannot express that.
 pub(crate) fn cache_purges(discard: &Discard) -> Vec<Purge> {
     match discard {
         Discard::Key(key) | Discard::Purge(ledger::Purge::Key(key)) => {

@@ -16,8 +16,8 @@ use crate::placement::StemClaim;
 /// The name of the placeholder keep (an entry that protects files from eviction) that is created when both stored copies of the ledger are
 /// damaged. It covers every key that was protected before the damage.
 pub const DAMAGED_LEDGER: &str = "damaged-ledger";
-/// A sentinel key that is added to the placeholder [`DAMAGED_LEDGER`] if the lost ledger may have listed "own names", that is, models
-/// imported from local folders. No response has this key.
+/// A sentinel key which records that a lost ledger may have listed models imported from local folders. It is added to [`DAMAGED_LEDGER`],
+/// the placeholder for that ledger. No response has this key.
 const LOST_OWN_NAMES: &str = "\u{1}own-names";
 
 #[derive(Debug, Default)]
@@ -44,9 +44,10 @@ pub(super) struct FoundLedger {
 pub(super) enum LedgerSource {
     Nothing,
     Store,
-    /// Migrated from keeps that an earlier release created on this node.
+    /// Migrated from the keeps (eviction exemptions) that an earlier release created on this node.
     OwnKeeps,
-    /// Migrated from keeps that an earlier release copied from a cluster. The cluster may have changed them since.
+    /// Migrated from the keeps (eviction exemptions) that an earlier release copied from a cluster. The cluster may have changed them
+    /// since.
     ClusterKeeps,
     /// Rebuilt from the cache's list of protected keys, because the stored ledger is damaged.
     Salvage,

@@ -61,10 +61,11 @@ pub(super) struct LedgerHead {
     snapshot_size: usize,
     /// The Raft log position of the persisted ledger, or `None` if its last change was made outside a cluster.
     pub(super) place: Option<LogPlace>,
-    /// Whether the responses that the last change discarded are known to be deleted. If not, startup deletes them again.
+    /// Whether the cached responses that the last ledger change required to be deleted are known to be gone. If not, startup repeats the
+    /// deletion.
     pub(super) is_finished: bool,
-    /// Whether an earlier release's keeps are already migrated into this ledger but not yet deleted. If so, startup must not migrate them
-    /// again.
+    /// Whether the cache still contains old-format keeps (eviction exemptions) that were already migrated into this ledger. If so, startup
+    /// must not migrate them again.
     pub(super) replaces_legacy_keeps: bool,
     /// The secrets with which mirrors hash logins into cache keys. Stored here so that the keys stay valid if the cache leaves its cluster.
     pub(super) secrets: Vec<KeySecret>,
@@ -77,7 +78,7 @@ pub(super) struct LedgerHead {
 pub(super) struct LogPlace {
     /// A random ID of the member's data folder, which identifies the log that `index` refers to.
     pub(super) folder: u64,
-    /// The index of the log entry up to which the copy has all changes.
+    /// The Raft log index up to which this member's copy of the ledger includes all changes.
     pub(super) index: u64,
 }
 
@@ -112,7 +113,8 @@ impl StoredRecords {
         name.starts_with(PREFIX)
     }
 
-    /// Consumes `keep` if it stores a part of the persisted ledger. Otherwise returns `keep` to the caller.
+    /// Adds `keep`, a durable cache entry, to these records if it holds part of the persisted ledger. Otherwise hands `keep` back to the
+    /// caller.
     pub(super) fn try_consume(&mut self, keep: Keep) -> Option<Keep> {
         if !Self::is_record(&keep.name) {
             return Some(keep);
@@ -172,7 +174,8 @@ impl StoredRecords {
         (end == pieces_len).then_some(stream)
     }
 
-    /// Whether this member has stored no ledger because its cluster still uses an earlier release's keeps.
+    /// Whether the ledger is absent on purpose. A member stores no ledger while its cluster still records eviction exemptions in an earlier
+    /// release's format.
     pub(super) fn is_provisional(&self) -> bool {
         self.get(MARKER_RECORD).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
     }
@@ -259,8 +262,9 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Durably appends the serialized changes in `json`. `place` is their Raft log position, and `is_finished` says that the responses they
-    /// discard are already deleted. After an error, the changes may or may not be on disk until the next write succeeds.
+    /// Durably appends the serialized ledger changes in `json`. `place` is their Raft log position. A change can require cached responses
+    /// to be deleted. Set `is_finished` if that is already done. After an error, the changes may or may not be on disk until the next write
+    /// succeeds.
     pub(super) async fn append(
         &mut self,
         json: &[u8],
@@ -341,8 +345,9 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Whether compaction would save enough space. `size` is the ledger's current `stored_size()`. The threshold is higher while a command
-    /// is running (`has_lease`), because its changes would soon outdate the new snapshot.
+    /// Whether replacing the stored changes with a new snapshot would save enough space. `size` is the ledger's current `stored_size()`.
+    /// Set `has_lease` while a command is running. That raises the threshold, because the command's changes would soon outdate a new
+    /// snapshot.
     pub(super) fn should_compact(&self, size: usize, has_lease: bool) -> bool {
         let bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
         let snapshot_bytes = |size: usize| self.head.unit_bytes * (size as u64 + 1);
@@ -365,8 +370,9 @@ impl LedgerStore {
         self.write_head(head).await.map(|()| next)
     }
 
-    /// Finishes a compaction by replacing all records before `cut`, the run that `begin_compaction` returned, with `snapshot`. If the whole
-    /// ledger was rewritten in the meantime, `snapshot` is obsolete and is deleted instead.
+    /// Finishes a compaction: `snapshot` replaces all records that were written before the compaction began. `cut` marks that point, and is
+    /// the value that `begin_compaction` returned. If the whole ledger was rewritten in the meantime, `snapshot` is obsolete and is deleted
+    /// instead.
     pub(super) async fn finish_compaction(
         &mut self,
         snapshot: PieceRun,
@@ -438,7 +444,7 @@ impl PieceRun {
         run.extend(storage, bytes).await.map(|()| run)
     }
 
-    /// Appends `bytes` to the run as new records. On error, tries to delete the records that this call wrote.
+    /// Appends `bytes` to this sequence as new records. On error, tries to delete the records that this call wrote.
     async fn extend(&mut self, storage: &KeepStorage, bytes: &[u8]) -> Result<(), CacheError> {
         let earlier_pieces = self.pieces;
         for piece in bytes.chunks(PIECE_BYTES) {
@@ -494,8 +500,8 @@ impl PieceRun {
     }
 }
 
-/// Returns the snapshot bytes per unit of ledger size, for estimating later snapshots. The result has a lower bound, because a nearly empty
-/// ledger would give too small an estimate.
+/// Returns the ratio of a snapshot's length in bytes to `size`, the ledger's `stored_size()`. The ratio is used to estimate the length of
+/// later snapshots. It has a lower bound, because a nearly empty ledger would give too small an estimate.
 fn snapshot_bytes_per_unit(snapshot_bytes: u64, size: usize) -> u64 {
     const MIN_UNIT_BYTES: u64 = 256;
     (snapshot_bytes / (size as u64 + 1)).max(MIN_UNIT_BYTES)

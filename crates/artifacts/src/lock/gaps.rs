@@ -12,8 +12,8 @@ pub(crate) struct WheelGap {
     package: String,
     machines: String,
     has_source: bool,
-    /// The `--platform` values, such as `linux/amd64/glibc`, that the warning suggests in order to exclude musl. `None` if other wheels
-    /// than musl ones are missing, or if the user asked for musl explicitly.
+    /// If only musl wheels are missing, the `--platform` values that exclude musl, such as `linux/amd64/glibc`. The warning suggests them.
+    /// `None` if other wheels are missing too, or if the user asked for musl explicitly.
     glibc_platforms: Option<Vec<String>>,
 }
 

@@ -22,8 +22,8 @@ const MAX_POOLED_BYTES: usize = 2 * SIZES[2];
 pub(crate) type IdleStack = Vec<Box<BytesMut>>;
 
 pub(crate) struct ThreadBufferPool {
-    /// The idle buffers of each size class. A stack accepts buffers only within its capacity, which stays zero until `set_up` has
-    /// registered [`END`], the destructor that frees them at thread exit.
+    /// One stack of idle buffers per size class. A full stack rejects buffers instead of growing. Each stack has zero capacity until
+    /// `set_up` has registered [`END`], the destructor that frees the buffers at thread exit.
     pub(crate) idle: [IdleStack; 3],
     /// Boxes whose buffers `get_buffer` has moved out. `return_buffer` reuses them, so that it need not allocate a new box.
     pub(crate) empty: IdleStack,
@@ -146,8 +146,8 @@ pub(crate) fn class_of(buffer: &mut BytesMut) -> Option<usize> {
     SIZES.iter().position(|size| *size == capacity).or_else(|| reclaim_and_classify(buffer))
 }
 
-/// Finds the size class of a buffer whose capacity has changed, by reclaiming its memory without allocating. Returns `None` if the memory
-/// is shared, too small or too large.
+/// Finds the size class of a buffer whose capacity has changed. Tries `BytesMut::try_reclaim`, which does not allocate, with each class
+/// size from largest to smallest. Returns `None` if the buffer's memory is shared, too small or too large.
 #[cold]
 fn reclaim_and_classify(buffer: &mut BytesMut) -> Option<usize> {
     (0..SIZES.len())

@@ -313,8 +313,8 @@ impl CacheFile {
         }
     }
 
-    /// Tells the kernel to treat the pages of `range` as not yet accessed. The kernel favours pages that were accessed twice, so verifying
-    /// and then sending an object once could otherwise displace hot objects.
+    /// Tells the kernel to treat the pages of `range` as not yet accessed. The kernel considers a page hot after two accesses. Verifying an
+    /// object and then sending it would count as two, so an object that is requested only once could displace hot objects.
     pub(crate) fn clear_accessed(&self, range: FileRange) {
         if let Some(verified) = &self.verified {
             verified.clear_accessed(&offsets(range));

@@ -84,8 +84,8 @@ impl ObjectIter {
         self.peek().map(|(hash, _)| hash)
     }
 
-    /// Examines the next index entry. Returns the object's metadata if the object is visible in listings, and whether the iterator
-    /// advanced.
+    /// Examines the next index entry, and returns `(metadata, has_advanced)`. The metadata is present only for an object that is visible in
+    /// listings. `has_advanced` is `false` at the end, or if this call only prefetched headers.
     pub(crate) async fn step(&mut self) -> (Option<Result<ObjectMeta, CacheError>>, bool) {
         let Some((hash, location)) = self.peek() else { return (None, false) };
         if self.read_to < Some(hash) && pin_if_uncached(&self.reads, location).is_some() {
@@ -195,8 +195,8 @@ fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'
     Some((Version { unit: location.unit(), seq }, PinGuard::new(reads, leader)))
 }
 
-/// Pins the extent at `location` if its header still has to be read from disk. Returns `None` if the header is cached or the extent is
-/// gone.
+/// Pins the object data at `location`, so that its header can be read from disk. Returns `None` if the header is already cached in memory,
+/// or if the data is gone.
 fn pin_if_uncached(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
     pin(reads, location).filter(|(version, _)| reads.catalog.descriptions.peek(*version).is_none())
 }

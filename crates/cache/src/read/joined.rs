@@ -64,8 +64,8 @@ impl JoinedMaps {
         })
     }
 
-    /// Translates a range from [`Self::locate`] to the file range of its first contiguous piece. An ordinary file range is returned
-    /// unchanged.
+    /// Translates a range from [`Self::locate`], which encodes a memory address, to a real range of the cache file. If the bytes are not
+    /// contiguous in the file, only the first piece is returned. An ordinary file range is returned unchanged.
     pub(crate) fn resolve(&self, range: FileRange) -> Option<FileRange> {
         let Some(address) = range.offset.checked_sub(ADDRESS_OFFSET_BASE) else {
             return Some(range);

@@ -25,8 +25,8 @@ impl ReadSide {
 }
 
 impl Object {
-    /// Registers this object, so that the cache can find it from the address of one of its slices. The cache needs that to verify the slice
-    /// again if the OS evicts its pages.
+    /// Registers this object, so that the cache can trace a memory-mapped slice of its body back to the object. If the OS evicts the
+    /// slice's pages, the cache needs the object to verify them again.
     #[doc(hidden)]
     pub fn lend(&self) {
         if self.0.lent.swap(true, Ordering::Relaxed) {

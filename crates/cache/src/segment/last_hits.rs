@@ -15,7 +15,8 @@ impl LastHits {
         Self { start: Instant::now(), ticks: (0..regions).map(|_| AtomicU64::new(0)).collect() }
     }
 
-    /// Records a cache hit in the segment that starts at region `leader`. The caller must hold a pin on that segment.
+    /// Records a cache hit in a segment (a unit of eviction). `leader` identifies the segment by the number of its first region in the
+    /// cache file. The caller must hold a pin on the segment.
     pub(crate) fn record(&self, leader: u32, at: Instant) {
         let since_start = at.saturating_duration_since(self.start);
         let now = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;

@@ -13,8 +13,8 @@ use crate::meta::Version;
 pub(crate) enum Orphan {
     /// All parts of a body.
     Body { body: u64, parts: u64 },
-    /// A removed object's metadata record, which identifies the parts to delete. Its segment is pinned, so that the record can still be
-    /// read.
+    /// The parts of a removed object, as listed in the object's metadata record on disk. The segment that holds the record is pinned, so
+    /// that the record can still be read.
     Record { leader: u32, version: Version },
     /// The search for body parts that a crash left without an object.
     Search(OrphanSearch),
@@ -65,8 +65,8 @@ impl OrphanQueue {
         self.push(Orphan::Search(search));
     }
 
-    /// Updates the count of uncommitted uploads that may have parts in the index. Pass `true` to add an upload, and `false` when it is
-    /// committed or aborted.
+    /// Counts the running uploads whose body parts may already be in the index. Call it with `true` to add an upload, and with `false` once
+    /// that upload is committed or aborted.
     pub(crate) fn count_claim(&self, begins: bool) {
         if begins {
             self.claims.fetch_add(1, Ordering::AcqRel);

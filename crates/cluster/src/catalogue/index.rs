@@ -40,7 +40,7 @@ pub(super) struct EntryIndex {
     by_expiry: BTreeSet<(u64, ObjectId)>,
     /// Under-replicated objects, keyed by the log index at which they were stored.
     short: BTreeMap<u64, ObjectId>,
-    /// Counts the updates that have increased an entry's number of missing copies.
+    /// Incremented whenever an object becomes under-replicated, or more under-replicated than it was.
     fell_short: u64,
     bytes: u64,
     memory: u64,
@@ -124,7 +124,7 @@ impl EntryIndex {
         self.short.range(indexes).filter_map(|(_, object)| self.by_object(*object))
     }
 
-    /// Number of times that an entry's count of missing copies has grown since this index was built.
+    /// How many times an object has become under-replicated, or more under-replicated than it was, since this index was built.
     pub(super) fn fell_short(&self) -> u64 {
         self.fell_short
     }

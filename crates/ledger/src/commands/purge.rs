@@ -31,7 +31,7 @@ pub(crate) fn purged_items(
     })
 }
 
-/// Groups purges by the items and leases ("key users") that they may affect, by adding `purge` to each matching entry of `by_user`.
+/// Finds the ledger items and leases whose files `purge` may match, and adds `purge` to the set of each one in `by_user`.
 fn assign_to_key_users(
     catalog: &Catalog,
     purge: &Purge,
@@ -114,8 +114,8 @@ fn affected_key_users<'a>(
     indexes.keys.index.purge_candidates(purge).map(|key_use| key_use.user.clone()).chain(tagged)
 }
 
-/// A set of purges to match files against. Single-key purges go into `stems` for fast lookup, because there can be as many of them as an
-/// item has files.
+/// A set of purges to match files against. There can be one single-key purge for each file of an artifact, so those keys are stored in the
+/// set `stems` for fast lookup.
 #[derive(Default)]
 struct PurgeSet {
     stems: BTreeSet<Text>,

@@ -236,8 +236,8 @@ pub fn padding(len: u64) -> &'static [u8] {
     &END_OF_ARCHIVE[..usize::try_from(rest).unwrap_or_default()]
 }
 
-/// Returns the first tar block of every exported bundle. An archive that starts differently was packed by another tool, and its entries may
-/// be in any order.
+/// Returns the tar block with which every exported bundle begins. An archive that starts differently was packed by another tool, and its
+/// entries may be in any order.
 pub fn first_block() -> [u8; BLOCK_BYTES] {
     header_block(EntryType::Regular, &EntryName::Marker.to_string(), OCI_LAYOUT_JSON.len() as u64)
 }

@@ -105,8 +105,8 @@ impl HubRequest {
         no_store_response("text/plain; charset=utf-8", "OK".to_owned())
     }
 
-    /// Reinterprets a metadata request for `A/B` as a request for the repository `A`, because old repositories have no owner prefix.
-    /// Returns the new request and the leftover segment `B`.
+    /// Reinterprets a metadata request for `A/B`. That normally means the owner `A` and the repository `B`. Old repositories have no owner,
+    /// so `A` may itself be the repository. Returns the request for the repository `A`, and the leftover segment `B`.
     pub fn without_owner(&self) -> Option<(Self, &str)> {
         let HubQuestion::Info { .. } = self.question else { return None };
         let (name, entry) = self.repository.name.split_once('/')?;

@@ -26,8 +26,8 @@ use crate::store::responses::ResponseStore;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// Maximum number of remembered mismatches between a body and its publisher's checksum file. Such a body is cached only if the same bytes
-/// arrive a second time.
+/// Maximum number of bodies that are remembered for not matching their publisher's checksum file. They are remembered because such a body
+/// is cached only if a second download yields the same bytes.
 const MAX_TOLERATED_MISMATCHES: usize = 4096;
 
 /// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
@@ -155,8 +155,8 @@ impl BodyService {
         OriginError::WrongDigest
     }
 
-    /// Records that clients may have received corrupt bytes of this body. The record stops them from completing the corrupt file with a
-    /// range request.
+    /// Records that clients may have received corrupt bytes of this body. This lets the node stop such a client from resuming with a range
+    /// request, which would leave it with a complete but corrupt file.
     pub(crate) fn note_wrong_bytes(&self, request: &ProxyRequest) {
         for name in request.names_of_body() {
             self.hints.insert(&name, UrlHint::WrongDigest);
@@ -190,8 +190,9 @@ impl BodyService {
         }
     }
 
-    /// Locks the request's key, unless a successful response was stored under it since the caller's lookup. This stops a slow fetch from
-    /// overwriting a newer kept (eviction-protected) response. `seen` is the receive time of the response that the lookup found.
+    /// Locks the request's key so that the caller can store a response. Returns `None` if a successful response was stored since the
+    /// caller's cache lookup. This stops a slow fetch from overwriting a newer response that is protected from eviction. `seen` is the
+    /// receive time of the response that the lookup found.
     pub(crate) async fn lock_unless_superseded(
         &self,
         request: &ProxyRequest,

@@ -25,12 +25,14 @@ pub(crate) struct HttpCache {
     pub(super) heat: RelayHeat,
     pub(super) checks: StripeChecks,
     pub(crate) range_ledgers: RangeLedgers,
-    /// Limits the blocks that range responses buffer while their checksums are recorded. Each response may buffer one block, and needs a
-    /// permit for each further block. The permits add up to 32 MiB.
+    /// Limits the memory of range responses that buffer blocks of a file in order to record each block's checksum. Each response may buffer
+    /// one block, and needs a permit for each further block. The permits add up to 32 MiB.
     pub(super) spare_blocks: Arc<Semaphore>,
-    /// Up to 1,024 kept models, images and URLs recently logged as removed by their origin. Prevents repeated warnings.
+    /// The eviction-protected models, images and URLs for which the node has recently warned that the origin removed them. Prevents
+    /// repeated warnings. Holds up to 1,024 entries.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
-    /// Recently recorded revocations that matched no local response. Prevents recording them repeatedly.
+    /// The access revocations that were recently recorded although they matched no response on this node. Prevents recording the same
+    /// revocation repeatedly.
     pub(super) blind_revocations: BoundedTable<(), 4096>,
     /// Gives access to artifact records. The reference is weak to avoid a cycle, because the [`RecordSource`] holds the proxy.
     pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
@@ -57,8 +59,8 @@ impl HttpCache {
         self.records.get()?.upgrade()
     }
 
-    /// Removes the responses stored under `key`, and prevents running fetches from storing new ones. Returns the amount added to the node's
-    /// purge counter, so that the caller can tell its own purges from concurrent ones.
+    /// Removes the responses stored under `key`, and prevents running fetches from storing new ones. Returns how many times this call
+    /// incremented the node's purge counter. If the counter grew by more, the caller knows that another purge ran concurrently.
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let what = Purge::Key(key.to_owned());
         self.bodies.in_flight.mark_purged(&what);

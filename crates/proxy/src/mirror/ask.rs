@@ -104,8 +104,8 @@ impl StepOrigin for MirrorService {
 }
 
 impl Ask<'_> {
-    /// Requests the client's path. If the branch seems to have moved to another version, retries with the version-specific path. A branch
-    /// can move between any two range requests.
+    /// Fetches one specific version of a file. First requests the client's path, which may name a branch. A branch can move between any two
+    /// range requests. If the response suggests that it has moved, retries with a path that names the exact version.
     async fn run_for_version(
         &self,
         method: Method,
@@ -236,8 +236,9 @@ impl Ask<'_> {
         }
     }
 
-    /// Returns the destination for one retry, if the error `status` may be caused by this request's URL spelling or conditional headers.
-    /// Without the retry, the error would affect all clients. May remove the conditional headers from `sent`.
+    /// Decides whether to retry once after the error `status`, and returns where to send the retry. A 403, 404 or 410 is retried with the
+    /// usual spelling of the URL. A 500 or 501 is retried without the conditional headers, which are removed from `sent`. Without the
+    /// retry, an error caused by this one request would affect all clients.
     fn prepare_retry(
         &self,
         status: StatusCode,
@@ -336,8 +337,9 @@ impl Ask<'_> {
 
     /// Adds the file's expected digest to the headers to be stored (`kept`).
     ///
-    /// `stated` is the digest from the origin itself. `relayed` is the digest from a redirect target, which does not grant access to an
-    /// already stored body. Fails with 409 if the origin sent a different version than the requested body.
+    /// `stated` is the digest that the origin itself sent. `relayed` is the digest that a redirect target sent. A relayed digest does not
+    /// give the client access to a body that is already cached under that digest. Fails with 409 if the origin sent a different version of
+    /// the file than was requested.
     async fn add_expected_digest(
         &self,
         followed: &FollowedResponse,
@@ -401,8 +403,9 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// If an image tag has moved, fetches the new manifest before the cached tag is updated. A rate-limiting registry may answer `HEAD` but
-    /// refuse `GET`, and the previous version is then better than none. `kept` holds the new headers, and `former` the cached `ETag`.
+    /// If an image tag now points to a new manifest, fetches that manifest before the cached tag is updated. A rate-limiting registry may
+    /// answer the `HEAD` for the tag but refuse the `GET` for the manifest. The tag must then stay on the previous version, which can still
+    /// be served. `kept` holds the tag's new headers, and `former` its cached `ETag`.
     async fn fetch_moved_tag(
         &self,
         kept: &HeaderMap,

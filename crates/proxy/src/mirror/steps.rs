@@ -18,7 +18,8 @@ type Answer = Result<ProxyResponse, ProxyError>;
 #[derive(Clone)]
 pub(crate) enum StepSource {
     Cache,
-    /// Fetch bodies from the origin, because the stored bodies are unreadable. Only the entries that point to bodies come from the cache.
+    /// Fetch bodies from the origin, because the cached bodies are unreadable. The entries that map a URL to its body are still read from
+    /// the cache.
     Origin,
     /// Only predict the responses, without contacting an origin or changing the cache or the statistics.
     DryRun(Arc<dyn DryRun>),

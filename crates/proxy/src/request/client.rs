@@ -37,7 +37,7 @@ pub struct ClientInfo {
     /// If true, the mirror prevents a download with wrong bytes from completing, and returns 412 for a while after finding a mismatch. It
     /// also ignores all conditional headers on these range requests, except `If-Match`.
     pub checks_no_digest: bool,
-    /// Selects one of the paths that the mirror's route had before it was reconfigured, by index. Set only on internal requests for a
-    /// cached document whose links still use that path.
+    /// An index into the mirror's former route paths. After the route's path is reconfigured, cached documents may still contain links with
+    /// an old path. This is set only on internal requests for such a document.
     pub former_links: Option<u8>,
 }

@@ -169,8 +169,8 @@ impl Route {
         Some(preset.path_on(server.split_once("://")?.1, rest))
     }
 
-    /// Whether this route is a mirror that caches blobs (files stored by digest) from `server` under the key prefix `root`. `server` is the
-    /// `scheme://host` part of `root`, and is not the route's origin.
+    /// Whether this route is a mirror that uses the cache key prefix `root` for blobs (files stored by digest). `server` is the
+    /// `scheme://host` part of `root`. It is a server other than the route's origin.
     fn stores_blobs_at(&self, root: &str, server: &str) -> bool {
         let (Some(mirror), Ok(url)) = (&self.settings.mirror, root.parse::<Uri>()) else {
             return false;
@@ -184,8 +184,8 @@ impl Route {
     }
 }
 
-/// Splits `url` into host, relative path and query. The first `base` bytes are the upstream base URL. The host is set only if
-/// `is_elsewhere` says that the URL is not on the origin.
+/// Splits `url` into host, relative path and query. `base` is the length of the upstream base URL, to which the path is relative. Set
+/// `is_elsewhere` if the URL is on a server other than the route's origin. Otherwise the returned host is `None`.
 pub fn place_of(url: &str, base: usize, is_elsewhere: bool) -> Place {
     let (root, target) = url.split_at_checked(base).unwrap_or_default();
     let (path, query) =

@@ -16,8 +16,9 @@ use super::verified::{SummedObject, is_slice_verified, rebuild_head, stored_sum}
 use crate::request::mirrored::IMPORTED_HEADER;
 
 impl ResponseStore {
-    /// Moves the verified slices of `imported` into the stored response with the same body. The caller must hold the key's lock. Returns
-    /// `false`, without changes, if there is no such response. If a move fails, the remaining imported slices are discarded.
+    /// Merges an import into a cached response that has the same body, by moving the verified slices of `imported` to that response.
+    /// Returns `false` and changes nothing if there is no such response. If a move fails, the remaining imported slices are discarded. The
+    /// caller must hold the key's lock.
     pub(super) async fn adopt_slices(
         &self,
         policy: &Policy,
@@ -79,7 +80,8 @@ impl ResponseStore {
         Ok(entry.sliced_body().filter(is_same).map(|stored| (entry, stored)))
     }
 
-    /// Whether all slices of `body` are now stored locally, or another task has changed its layout to spread it across members.
+    /// Whether another task has taken over the incomplete `body`. That is the case if all its slices are now stored locally, or if its
+    /// layout was changed to spread it across members.
     pub(super) async fn is_adopted(&self, body: &SlicedBody) -> bool {
         let is_changed = |entry: StoredResponse| entry.slices != Some(body.slices);
         self.has_each_slice(body)

@@ -77,8 +77,8 @@ pub(crate) enum RedirectRights<'a> {
     Login(&'a dyn ChallengeHandler),
 }
 
-/// Handles HTTP authentication challenges. In each method, `elsewhere` is `None` if the server may receive the origin's credentials.
-/// Otherwise it holds the server's URL.
+/// Handles HTTP authentication challenges. Each method has a parameter `elsewhere`, which holds the server's URL if that server must not
+/// receive the origin's credentials. It is `None` if the server may receive them.
 pub(crate) trait ChallengeHandler: Sync {
     /// Returns the `Authorization` value to send on the first attempt, before any challenge.
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;

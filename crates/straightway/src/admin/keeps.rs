@@ -24,8 +24,8 @@ use crate::state::NodeState;
 const MAX_BODY_BYTES: usize = 32 << 20;
 /// Limits the request bodies that are in memory at a time.
 static BODY_PERMITS: Semaphore = Semaphore::const_new(2);
-/// Limits concurrent small requests, which have at most [`MAX_SHORT_BODY_PATHS`] paths. After reading its body, a small request moves to
-/// this semaphore if a permit is free, and so releases one of the two [`BODY_PERMITS`].
+/// Limits concurrent small requests, which have at most [`MAX_SHORT_BODY_PATHS`] paths. A request needs one of only two [`BODY_PERMITS`] to
+/// read its body. A small request then trades that permit for one of these, if one is free.
 static SHORT_BODY_PERMITS: Semaphore = Semaphore::const_new(32);
 /// Maximum number of file paths in a request that counts as small. Small requests may run under the higher concurrency limit of
 /// [`SHORT_BODY_PERMITS`].
@@ -117,8 +117,8 @@ async fn read_paths<T: DeserializeOwned>(
     Ok((turn, body?))
 }
 
-/// Handles `POST /api/choices`. It records the currently stored files of each named model as the chosen subset, so the model counts as
-/// complete without its other files.
+/// Handles `POST /api/choices`. For each named model, records that the operator wants only the files that are stored now. The model then
+/// counts as complete without its other files.
 pub(super) async fn answer_choices(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -147,9 +147,9 @@ pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<Head
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
-/// Exchanges `turn`, one of the two [`BODY_PERMITS`], for a [`SHORT_BODY_PERMITS`] permit if the request has few `paths` and a permit is
-/// free. The request may then spend hours replicating files without blocking other `warm` runs, which need [`BODY_PERMITS`] to renew their
-/// leases.
+/// Lets a request with few `paths` trade `turn`, one of the two [`BODY_PERMITS`], for a free [`SHORT_BODY_PERMITS`] permit. Returns the
+/// permit to hold. A request can spend hours replicating files. Holding `turn` that long could block other `warm` runs, which need
+/// [`BODY_PERMITS`] to renew their leases.
 fn swap_permit_if_short(
     turn: Option<SemaphorePermit<'static>>,
     paths: usize,

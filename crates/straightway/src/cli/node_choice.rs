@@ -28,7 +28,7 @@ enum Harm {
 }
 
 impl Harm {
-    /// The harm that the command in `matches` can do. `None` if the command talks to no node.
+    /// Returns how much damage the command in `matches` could do if it were sent to the wrong node. `None` if the command contacts no node.
     fn from_matches(matches: &ArgMatches) -> Option<Self> {
         let (name, arguments) = matches.subcommand()?;
         Some(match name {
@@ -133,8 +133,8 @@ fn choose(
     Ok(())
 }
 
-/// Returns whether the node described by the configuration file is running. Asks the file's admin address and then the fallback
-/// `usual_admin`. If a node reports that it was started with that file, updates `node` with its actual addresses.
+/// Returns whether the node described by the configuration file is running. Looks for it at the admin address in the file, and then at
+/// `usual_admin`. If a running node reports that it was started with this file, its actual addresses are copied into `node`.
 fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine) -> bool {
     let id = config_id(&node.file);
     let mut admins = vec![node.admin_address(), usual_admin];

@@ -28,8 +28,8 @@ impl SilenceWatch {
         self.is_probed.store(false, Relaxed);
     }
 
-    /// Whether `request` is being watched and its byte count `sent` has not changed for [`SILENCE_MS`]. If so, also schedules a check for a
-    /// client disconnect.
+    /// Whether nothing has been sent for the watched request for [`SILENCE_MS`]. If so, also schedules a check for a client disconnect.
+    /// `sent` is the number of bytes sent so far. Returns `false` if `request` is not the watched request.
     pub(super) fn is_silent(&self, request: u64, sent: u64, now_ms: u64) -> bool {
         if self.request.load(Relaxed) != request {
             return false;

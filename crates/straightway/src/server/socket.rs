@@ -46,8 +46,8 @@ const MAX_FRAMING_BYTES: usize = 16 * 1024;
 /// The size above which an in-memory body slice counts as bulk data for `TCP_CORK`. Such a slice comes from the cache or a fast origin, so
 /// more data should follow immediately.
 const BULK_BYTES: usize = 256 * 1024;
-/// A connection that has sent no more than this is closed without checking for undelivered data, except during shutdown. This much fits
-/// into a client's receive buffer, so it arrives even if the client reads slowly.
+/// The number of sent bytes up to which a connection is closed without checking for undelivered data. This much fits into a client's
+/// receive buffer, so it arrives even if the client reads slowly. This shortcut does not apply during shutdown.
 const SHORT_CONNECTION_BYTES: u64 = 64 * 1024;
 
 /// Describes where the body data in a vectored write comes from.
@@ -245,8 +245,8 @@ impl<T: Transport> ClientSocket<T> {
         Poll::Ready(Ok(()))
     }
 
-    /// Handles a write while the cache wants to reclaim the space that `slices` point into. Copies leading bytes into the backlog buffer,
-    /// and returns their count.
+    /// Copies the leading bytes of `slices` into the backlog buffer to be sent later, and returns their count. Used when `slices` point
+    /// into space that the cache wants to reclaim.
     ///
     /// If no copy is needed or the backlog is full, flushes the backlog instead. A result of `None` means that the caller must send
     /// `slices` itself.

@@ -192,7 +192,8 @@ mod tests {
     /// A certificate that expires before 2050, so its date has the shorter of the two encodings.
     const ISSUER: &str = include_str!("../../tests/fixtures/tls-issuer.pem");
 
-    /// Replaces both files as Kubernetes updates a Secret. Their times and lengths never change.
+    /// Replaces the certificate and key files by swapping a symlink, the way Kubernetes updates a mounted Secret. The new files have the
+    /// same modification times and lengths as the old ones.
     fn mount(volume: &Path, cert: &str, key: &str) {
         let version = tempfile::tempdir_in(volume).expect("a folder").keep();
         for (name, text) in [("tls.crt", cert), ("tls.key", key)] {

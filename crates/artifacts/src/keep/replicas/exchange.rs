@@ -40,8 +40,8 @@ impl Replicator {
         }
     }
 
-    /// Whether a body that is spread over several members has a slice that no member stores. Returns `false` if a queried member fails to
-    /// report.
+    /// Whether a slice is lost from the body under the key prefix `stem`, which is spread over several members. A slice is lost if no
+    /// member stores it. Returns `false` if a queried member fails to report its slices.
     pub(in crate::keep) async fn lacks_slices(&self, stem: &str) -> bool {
         let mut others = self.other_members();
         let asked = others.len() + 1;
@@ -49,8 +49,8 @@ impl Replicator {
         census.iter().any(|stem_census| stem_census.0.len() == asked && !stem_census.has_body())
     }
 
-    /// Lists the replicas that this member and `others` have under each stem (key prefix). Removes the members that do not respond from
-    /// `others`.
+    /// Lists the replicas under each key prefix in `stems`, on this member and on the members in `others`. Afterwards, `others` contains
+    /// only the members that responded.
     pub(in crate::keep) async fn take_census(
         &self,
         others: &mut Vec<u64>,

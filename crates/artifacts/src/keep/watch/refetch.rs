@@ -9,11 +9,11 @@ use crate::keep::stored::{StoredStem, locate_file};
 
 /// Maximum number of failed requests in one attempt to refetch an item. The remaining files are left for the next attempt.
 const MAX_FAILURES: usize = 64;
-/// A warning is logged after this many consecutive refetch attempts if the downloads succeed but the files are still missing from the
-/// cache.
+/// A refetch can download the files successfully and still leave them missing from the cache. A warning is logged after this many such
+/// attempts in a row.
 const MAX_SILENT_ATTEMPTS: u32 = 4;
 
-/// The retry state for refetching the lost files of one kept item.
+/// The retry state for refetching the lost files of one eviction-protected artifact version or set of paths.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RefetchAttempts {
     pub(super) count: u32,
@@ -63,8 +63,8 @@ pub(super) async fn attempt(
     RefetchAttempts { has_failed: true, has_warned: true, ..attempts }
 }
 
-/// Downloads the files in `stems` from their origins, unless some member still has them. `is_duty` tells whether this node is responsible
-/// for a file's key. Other files are skipped.
+/// Downloads the lost files in `stems` from their origins again. Skips a file if some member still has it. Also skips it if `is_duty(key)`
+/// is `false`, meaning that this node is not responsible for the file.
 pub(in crate::keep) async fn refetch(
     keeps: &Keeps,
     mut stems: Vec<StoredStem<'_>>,

@@ -50,11 +50,12 @@ pub(crate) struct DeliveryReader {
     /// Whether the checksum of the bytes already sent must still be computed before resuming from the origin. Without a reliable `ETag` or
     /// date, only that checksum shows whether the new response has the same content.
     lacks_checksum: bool,
-    /// Whether the reader delivers a whole body that has a digest. The cache and shared transfers check the digest
-    /// themselves, so a reader that switches to the origin must hash the body from its start.
+    /// Whether the reader delivers a whole body whose digest is known. The reader need not check that digest while it reads from the cache
+    /// or a shared download, because those sources check it. If it switches to its own origin request, it must hash the body itself, from
+    /// the first byte.
     has_digest: bool,
-    /// Whether the client is a cluster member that was told that these bytes are verified. If so, the reader must not fall back to origin
-    /// bytes without checking their digest, because the member would store them as verified.
+    /// Whether this node has promised the client, another cluster member, that the bytes are verified. That member stores them as verified.
+    /// If the reader falls back to the origin, it must therefore check the digest of the origin's bytes.
     pub(crate) is_vouched: bool,
 }
 
@@ -69,7 +70,7 @@ enum Source {
         stays: bool,
     },
     /// A download in progress that several readers share. `wait_left` is how long slower readers may still delay this reader. `stays` is
-    /// set if the body was not committed to the cache. The reader then continues with the uncommitted bytes on disk.
+    /// set if the body was not committed to the cache. This reader then stays with the download, and reads the uncommitted bytes from disk.
     Shared {
         body: Arc<SharedBody>,
         reader: SharedReader,
@@ -145,13 +146,15 @@ impl DeliveryReader {
         Some(reader)
     }
 
-    /// Sets the first source to a body that is still arriving, at the position of `reader`.
+    /// Makes this reader start with `body`, a download in progress that several clients share. `reader` is this client's position in that
+    /// download.
     pub(crate) fn with_shared_source(self, body: Arc<SharedBody>, reader: SharedReader) -> Self {
         Self { source: Source::shared(body, reader, 0), ..self }
     }
 
-    /// Starts a checksum of the delivered bytes if they are not verified yet, or if the response has no reliable `ETag` or date. After a
-    /// resume, the checksum proves that the new response begins with the same bytes. Call this before the client gets its first byte.
+    /// Starts a checksum of the bytes sent to the client, if one is needed. When the reader later resumes from the origin, the checksum
+    /// proves that the new response begins with the same bytes. It is needed if the bytes are not verified yet, or if the response has no
+    /// reliable `ETag` or date. Call this before the client gets its first byte.
     pub(crate) fn start_checksum(&mut self) {
         // Unverified bytes need a checksum even if the response has a validator, because a validator cannot show that they are corrupt.
         if self.has_digest && matches!(self.cached, Some(CachedBody::Arriving(_)))
@@ -163,8 +166,8 @@ impl DeliveryReader {
         }
     }
 
-    /// Opens the first slice of a sliced body. Returns the source of the range. Pass `has_asked` if
-    /// the origin has already confirmed this version during the current request.
+    /// Opens the first slice that the range needs, for a body that is cached in slices. Returns where the range will be read from, such as
+    /// the cache or the origin. Set `has_asked` if the origin has already confirmed this version of the body during the current request.
     pub(crate) fn open_first(
         &mut self,
         has_asked: bool,

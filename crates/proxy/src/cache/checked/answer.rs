@@ -120,8 +120,8 @@ impl CheckedFile {
         })
     }
 
-    /// Wraps a response from [`Self::serve_verified_range`] so that, if its body fails, the rest is sent as a [`NotedRange`] (unverified
-    /// bytes with recorded checksums).
+    /// Adds a fallback to a response from [`Self::serve_verified_range`], whose body fails at the first unverified byte. After a failure,
+    /// the rest of the range is sent as a [`NotedRange`], which sends unverified bytes and records their checksums.
     fn with_fallback(self, response: ProxyResponse, bytes: Range<u64>) -> ProxyResponse {
         let ProxyBody::Stream(body) = response.body else { return response };
         let len = bytes.end - bytes.start;

@@ -114,7 +114,8 @@ impl OriginFetch {
             && !bodies.hints.has(request.key(), UrlHint::NoStripes)
     }
 
-    /// Returns the layout for striping a cacheable response across members. `None` if the response is not eligible for striping.
+    /// Decides how to stripe a cacheable response, that is, how to spread the slices of its body across cluster members. Returns `None` if
+    /// the response is not eligible.
     pub(super) fn stripes_for(
         &self,
         head: &Stored,
