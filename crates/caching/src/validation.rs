@@ -99,9 +99,9 @@ pub fn offer_variants<V: AsRef<Stored>>(variants: &[V], headers: &mut HeaderMap)
 
 /// Whether the `ETag` of `stored` may be offered in `If-None-Match` for a request that does not match its `Vary` headers.
 ///
-/// The tag must be strong. If `Vary` lists `Accept-Encoding`, the request must also match the stored value of that header. A 304 could
-/// otherwise select the wrong coding, because some servers use one tag for several codings, and others confirm an uncompressed response for
-/// every client.
+/// The tag must be strong. If `Vary` lists `Accept-Encoding`, the request must also match the stored value of that header. Without this
+/// rule, a 304 could select the wrong content coding. Some servers use one tag for several codings. Others return 304 for the uncompressed
+/// response, whichever codings the client accepts.
 pub(crate) fn can_be_offered(stored: &Stored, request: &HeaderMap) -> bool {
     let mut fields = stored.selecting.iter().flatten();
     let coding = fields.find(|(name, _)| *name == ACCEPT_ENCODING);

@@ -24,8 +24,8 @@ pub(crate) fn suggested_url(node: &NodeState, guess: &str) -> Option<PublicUrl> 
     PublicUrl::of_host(is_https, &correct_authority(guess, &names, &node.requests.host_ports))
 }
 
-/// Corrects a guessed `HOST:PORT`. Replaces the host if the certificate's `names` do not cover it. Replaces the port if `host_ports` (from
-/// `--host`) has an entry for the new host or, failing that, for the guessed host.
+/// Corrects a guessed `HOST:PORT`. If the certificate's `names` do not cover the host, replaces the host. Then looks up the port in
+/// `host_ports` (from `--host`), first for the new host and then for the guessed host. If neither is listed, the guessed port stays.
 fn correct_authority(guess: &str, names: &[String], host_ports: &[(ServedHost, u16)]) -> String {
     let guess = guess.to_ascii_lowercase();
     let (guessed_host, guessed_port) = split_port(&guess);

@@ -273,8 +273,8 @@ impl Import {
         Ok(total)
     }
 
-    /// Stores a file that an incremental bundle omits, by copying it from the cached `source` to each destination that lacks an intact
-    /// copy.
+    /// Stores a file that an incremental bundle omits because an earlier bundle contained it. Copies the file from `source`, its location
+    /// in the cache. Skips destinations that already have an intact copy.
     async fn reuse(
         &self,
         ReusedBlob { blob, files }: &ReusedBlob,

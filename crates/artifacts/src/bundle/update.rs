@@ -21,9 +21,10 @@ struct EarlierListing<'a> {
     has_arrived: bool,
 }
 
-/// Stops an incremental bundle from restoring content that this site has deliberately removed. Drops the removed versions from `artifacts`
-/// and returns their names. Also drops references to lock files that no longer keep a version here. The second result has the
-/// preconditions for the commit, because the site may remove more while the import runs.
+/// Stops an incremental bundle from restoring content that this site has deliberately removed. Drops the removed versions from `artifacts`.
+/// Also drops references to lock files that no longer protect a version at this site. Returns
+/// `(names of the dropped versions, preconditions)`. The site may remove more during the import, so the commit must check the
+/// preconditions.
 ///
 /// `digest` identifies the bundle. `reused` lists the files that the bundle omits, and `sources` their stored copies. With `skips_missing`,
 /// all earlier bundles count as imported, and every version that needs a missing file is dropped too.
@@ -93,11 +94,11 @@ pub(super) fn skip_removed(
     (skipped, preconditions)
 }
 
-/// Whether the incremental bundle adds at least one version, and all added versions are already in the ledger. If so, the import is a
-/// repeat or a rollback.
+/// Detects a repeated import or a rollback. Looks at the versions that the incremental bundle adds to its predecessors. Returns `true` if
+/// there is at least one such version, and the ledger already has all of them.
 ///
-/// This check is needed because the ledger does not always know which bundles were imported: not after a restore, an import by an earlier
-/// release, or an import without `--keep`.
+/// The ledger alone does not always show which bundles were imported. That information is missing after a restore, after an import by an
+/// earlier release, and after an import without `--keep`.
 fn adds_only_known_versions(
     ledger: &Ledger,
     artifacts: &[SitedRecord],
@@ -115,7 +116,8 @@ fn adds_only_known_versions(
         })
 }
 
-/// Collects how the earlier bundles listed each version, keyed by version name.
+/// Maps each version's name to what earlier bundles said about the version. The data comes from `reused`, the files that this incremental
+/// bundle omits. `digest` identifies this bundle.
 fn earlier_listings<'a>(
     ledger: &Ledger,
     digest: &str,
@@ -138,13 +140,13 @@ fn earlier_listings<'a>(
     listings
 }
 
-/// Whether `record` is a model or image with at least one tag. Package tags are ignored, because importing an old package never rolls them
-/// back.
+/// Whether `record` is a model or image with at least one tag. Always `false` for a package, because importing an old package version never
+/// moves a tag back to that version.
 fn is_tagged(record: &ArtifactRecord) -> bool {
     !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
 }
 
-/// Whether none of the tags of `record` exists in the ledger. Always `false` if the record has the default tag, such as `main`.
+/// Whether all tags of `record` are absent from the ledger. The default tag, such as `main`, always counts as present.
 fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
     let default = repository.mirror.preset().and_then(Preset::default_version);
     let mut tags = record.tags.iter().map(String::as_str);

@@ -20,8 +20,8 @@ struct LossSearch<'a> {
     is_image: bool,
 }
 
-/// Adds the kept versions, files and tags that are missing from the caches to `versions`. `targets` maps a model's branches to commits,
-/// including commits with no stored files.
+/// Extends `versions` with the lost versions, files and tags: those that are protected from eviction, but missing from the caches.
+/// `targets` maps a model's branches to commits, including commits with no stored files.
 pub(super) async fn add_lost(
     repository: &StoredRepository,
     batch: &ProbeBatch,
@@ -83,8 +83,9 @@ impl LossSearch<'_> {
         versions.push(artifact);
     }
 
-    /// Adds the branch or tag `pointer` to the entry of `versions` that matches `keep`, the version that was kept under that pointer.
-    /// Leaves the pointer off if it may have moved to another version. `target` is the pointer's current commit, if known.
+    /// Labels a version in `versions` with the branch or tag `pointer`. `keep` identifies the version, which was protected from eviction
+    /// under that branch or tag. If `pointer` may have moved to another version since then, no label is added. `target` is the current
+    /// commit of `pointer`, if known.
     fn add_pointer(
         &self,
         keep: &RepositoryKeep,
@@ -157,8 +158,8 @@ impl LossSearch<'_> {
         places.filter_map(wanted).collect()
     }
 
-    /// Whether a kept path could be served from a ledger record or another cached response if its own response is missing. Does not check
-    /// that such a substitute is usable.
+    /// Whether a path that is protected from eviction might still be served after its cached response is lost. The substitute would be a
+    /// ledger record or another cached response. Does not check that the substitute is usable.
     fn may_have_substitute(&self, keep: &RepositoryKeep, subject: &Subject) -> bool {
         let StoredRepository { preset, records, .. } = self.repository;
         let mut records = records.iter().filter(|record| record.artifact.version == keep.version);

@@ -212,8 +212,8 @@ impl KeepMembers {
         self.no_room_message(cause).map_or(error, KeepError::NoRoom)
     }
 
-    /// Returns an error message if this node has no room for `bytes` of metadata that an import without `--keep` adds to the ledger. That
-    /// metadata may exceed the limit for eviction-protected bytes by one eighth, so that a site at its limit can still import.
+    /// Checks that this node has room for `bytes` of ledger metadata from an import without `--keep`, and returns an error message if not.
+    /// For this metadata, the limit on eviction-protected bytes is one eighth higher, so that a site at its limit can still import.
     pub(super) async fn records_capacity_error(&self, bytes: u64) -> Option<String> {
         let disks = &self.storage.disks;
         if disks.kept_bytes().saturating_add(bytes) <= disks.keep_limit() + disks.keep_limit() / 8 {
@@ -222,7 +222,8 @@ impl KeepMembers {
         Some(format!("the records of the bundle do not fit: {}", self.capacity_error(bytes).await?))
     }
 
-    /// Returns an error message if this node has no room to keep `bytes` more, or `None` if they fit.
+    /// Checks whether this node has room to protect `bytes` more bytes from eviction. Returns `None` if it has, and an error message
+    /// otherwise.
     pub(super) async fn capacity_error(&self, bytes: u64) -> Option<String> {
         let storage = &self.storage;
         if bytes == 0

@@ -22,9 +22,9 @@ pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>)
 
 /// Selects the holds (the ledger entries that keep a version) that `--keep 0` releases for `name`.
 ///
-/// If `lock` is given, selects that lock file's holds. Otherwise, an exact version selects all its holds, and a branch or tag selects the
-/// holds created for it. Matching holds with an unknown owner are always included. If a branch or tag selects nothing this way, the holds
-/// that imports or lock files created under that name are selected.
+/// Each hold has an owner, such as a tag or a lock file. With `lock`, selects the holds that this lock file owns. Without `lock`, an exact
+/// version selects all its holds, and a branch or tag selects the holds that it owns. Matching holds with an unknown owner are always
+/// included. If a branch or tag selects nothing, falls back to the holds that imports or lock files created under that name.
 pub(super) fn holds_released_by(
     ledger: &Ledger,
     name: &str,
@@ -64,8 +64,8 @@ pub(super) fn holds_released_by(
     named.into_iter().map(selector).collect()
 }
 
-/// Adds to `removal` the versions, paths and keeps to delete from the ledger when `name` is removed. `going` lists the stored artifacts
-/// that match `name`.
+/// Works out what the ledger must delete when the user removes `name`, and adds it to `removal`. This covers versions, paths and their
+/// protection from eviction. `going` lists the stored artifacts that match `name`.
 pub(crate) fn add_removed(
     removal: &mut Removal,
     ledger: &Ledger,

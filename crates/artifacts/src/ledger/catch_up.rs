@@ -53,7 +53,7 @@ enum Step {
     /// Continue to use the legacy keep records, because the cluster has no ledger yet. Another member must first create the ledger or be
     /// upgraded.
     ServeUnswitched,
-    /// Try again later, because an unreachable member may have the up-to-date ledger, or another member should create it.
+    /// Try again later. Either an unreachable member may have the up-to-date ledger, or it is another member's job to create the ledger.
     Wait,
 }
 
@@ -113,7 +113,8 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
 }
 
 impl MemberLedger<'_> {
-    /// Makes one attempt to bring the ledger copy up to date. Then drops any cached responses that missed purges may have covered.
+    /// Makes one attempt to bring the ledger copy up to date. If this member may have missed purges, then drops the cached responses that
+    /// could be affected.
     pub(super) async fn catch_up(self) -> Result<(), KeepError> {
         let mut legacy = self.follower.legacy.lock().await;
         if self.follower.standing() != Standing::Current {
@@ -125,8 +126,9 @@ impl MemberLedger<'_> {
         self.resolve_doubt(Standing::Current).await
     }
 
-    /// If the cache may have missed purges (is "in doubt"), drops all responses that the ledger does not list, and resumes serving. Acts
-    /// only if the member is still in the sync state `standing`, which must be one in which its ledger has every purge.
+    /// Recovers a cache that may have missed purges (is "in doubt"). Drops all responses that the ledger does not list, and resumes
+    /// serving. `standing` must be a sync state in which the member's ledger includes every purge. If the member has left that state, does
+    /// nothing.
     async fn resolve_doubt(self, standing: Standing) -> Result<(), KeepError> {
         let responses = &self.copy.storage.responses;
         // Read `doubt` before the sync state. A member that misses a purge is marked as behind before `doubt` is set, so this order cannot
@@ -268,7 +270,8 @@ impl MemberLedger<'_> {
         Ok(())
     }
 
-    /// Builds a provisional ledger from the keep records that an earlier release wrote to the Raft log.
+    /// Builds a provisional ledger while the cluster has none yet. Its source is the legacy keep records, in which an earlier release wrote
+    /// eviction protection to the Raft log. `doubt` is `Some` if this member may have missed purges.
     async fn follow_legacy(
         self,
         legacy: &mut LegacyRecords,
@@ -300,8 +303,8 @@ impl MemberLedger<'_> {
         Ok(())
     }
 
-    /// Replaces this member's ledger copy with `ledger`. If purges may have been missed (`doubt`), first drops the affected responses,
-    /// which are found by comparing the old and new ledgers.
+    /// Replaces this member's ledger copy with `ledger`. `doubt` is `Some` if the member may have missed purges. In that case, first
+    /// compares the two ledgers and drops the cached responses that may have been purged.
     async fn replace(
         self,
         turn: &mut WriteTurn<'_>,

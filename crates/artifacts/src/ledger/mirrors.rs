@@ -35,8 +35,8 @@ pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<Mirr
     all
 }
 
-/// Returns the commands that record each mirror's current route path and origin in the ledger. After a configuration change, the ledger
-/// recognizes a mirror by whichever of the two is unchanged, so both must be up to date.
+/// Returns the commands that update each mirror's route path and origin in the ledger. Both must be up to date: if the configuration later
+/// changes one of them, the ledger recognizes the mirror by the other.
 pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> {
     let mut addresses = BTreeMap::<_, BTreeSet<_>>::new();
     for route in routes.iter() {
@@ -51,8 +51,8 @@ pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> 
         .collect()
 }
 
-/// Whether the models that were imported into `mirror` from local folders take precedence over upstream models of the same name on `route`.
-/// They do if `route` serves `mirror` or uses one of its current or former paths, or if no route serves `mirror`.
+/// Whether the local models of `mirror` hide upstream models of the same name on `route`. A local model is one imported from a folder. True
+/// in three cases: `route` serves `mirror`, `route` has a current or former path of `mirror`, or no route serves `mirror`.
 pub(crate) fn has_own_names_of(
     ledger: &Ledger,
     mirror: &MirrorId,

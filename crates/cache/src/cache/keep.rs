@@ -62,7 +62,7 @@ impl RawDiskCache {
         self.with_records(move |_, writes| KeepRecords::read(writes, &name)).await
     }
 
-    /// Lists the unexpired keeps, sorted by name. Never waits for the disk.
+    /// Lists the unexpired keeps (named entries that protect objects from eviction), sorted by name. Never waits for the disk.
     #[doc(hidden)]
     pub fn keeps(&self) -> Vec<KeepSummary> {
         self.engine().catalog.keep_table().map(|table| table.summaries()).unwrap_or_default()

@@ -25,14 +25,14 @@ pub(super) struct Roster {
     pub(super) departed: Vec<u64>,
     /// The ID of the disk that stores this copy of the list. `None`: the disk still has the ID that it got when it was formatted.
     pub(super) disk_id: Option<u64>,
-    /// When the last protection from eviction expires, in milliseconds since the Unix epoch, or 0 if no object is protected. Set only in
-    /// the copy that [`Self::write_file`] stores outside the disks.
+    /// The time until which at least one object is protected from eviction, in milliseconds since the Unix epoch. 0 if no object is
+    /// protected. Only the external copy of the disk list, written by [`Self::write_file`], sets this field.
     pub(super) kept_until_ms: u64,
 }
 
 impl Roster {
-    /// Adds the member and departed disks of `other` to this list. A later [`Self::with_members`] then marks a missing member of either
-    /// list as departed.
+    /// Adds the current and former disks of `other` to this list. If a current disk of either list is missing, a later call of
+    /// [`Self::with_members`] marks it as departed.
     pub(super) fn merge(&mut self, other: &Self) {
         add_new(&mut self.members, &other.members);
         add_new(&mut self.departed, &other.departed);
@@ -102,8 +102,8 @@ impl Roster {
         path.ancestors().skip(1).take(2).try_for_each(crate::sys::file::sync_folder)
     }
 
-    /// Computes the checksum of all fields except `secret`. The external copy of the disk list stores it in the `secret` field, which older
-    /// releases ignore in that file.
+    /// Computes the checksum of all fields except `secret`. In the external copy of the disk list, this checksum takes the place of
+    /// `secret`. Older releases ignore that field when they read the external copy.
     fn checksum(&self) -> [u8; 16] {
         u128::from(crc32c(&self.encode()[self.secret.len()..])).to_le_bytes()
     }

@@ -39,13 +39,14 @@ const MAX_FREED_PER_FLUSH: u32 = 8;
 /// Maximum number of consecutive segments that get a second chance because their objects are in use. The next segment is evicted
 /// regardless, so that a writer never waits for a scan of a large cache.
 const MAX_SECOND_CHANCES: u32 = 256;
-/// Eviction switches to its other queue (probation or main) after skipping this many segments full of unevictable objects. This limits disk
-/// reads: each skip reads the segment's headers, and a queue may begin with thousands of such segments.
+/// Maximum number of segments that eviction skips in one queue (probation or main) before it switches to the other queue. A segment is
+/// skipped if it is full of unevictable objects. Each skip reads the segment's headers from disk, and a queue may begin with thousands of
+/// such segments.
 const MAX_SET_ASIDE: u32 = 8;
 /// Maximum number of segments that one call of [`Reclaimer::check_maybe_kept`] scans for objects that are protected from eviction.
 const MAX_KEPT_SCANS_PER_CALL: u32 = 4;
-/// The minimum size of the probation queue (new objects), as a percentage of the used space. Eviction shrinks the queue this far while the
-/// oldest segments of the main queue are still in use.
+/// The minimum size of the probation queue (new objects), as a percentage of the used space. If the oldest segments of the main queue
+/// (reused objects) are still in use, eviction shrinks the probation queue instead, down to this size.
 const MIN_PROBATION_PERCENT: u64 = 5;
 
 /// Runs the eviction thread until [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop) is called.
@@ -172,7 +173,8 @@ impl<'a> Reclaimer<'a> {
         self.was_crowded |= crowded;
     }
 
-    /// Empties one segment, or up to `count` segments without live objects. Returns `false` if no segment could be emptied.
+    /// Empties the next segment chosen for eviction. Segments without live objects are emptied in a batch of up to `count`. Returns `false`
+    /// if no segment could be emptied.
     fn free_some(&mut self, count: u32) -> bool {
         self.eviction.unpin_unfinished(false);
         let catalog = self.catalog;
@@ -244,8 +246,8 @@ impl<'a> Reclaimer<'a> {
         false
     }
 
-    /// Scans a few segments ahead of eviction, and removes those full of protected objects from the eviction queues. Such segments would
-    /// otherwise inflate the main queue, which is meant for reused objects, and stay there after their protection ends.
+    /// Scans a few segments before eviction reaches them. If a segment is full of protected objects, takes it out of the eviction queues.
+    /// It would otherwise inflate the main queue, which is meant for reused objects, and would stay there after the protection ends.
     fn check_maybe_kept(&mut self) {
         for _ in 0..MAX_KEPT_SCANS_PER_CALL {
             let Some(leader) = self.survey.next_maybe_kept() else { return };
@@ -273,8 +275,8 @@ impl<'a> Reclaimer<'a> {
         self.empty_segments(turns, false)
     }
 
-    /// Starts to evict the segments whose first regions are `leaders`, even if their objects were recently used. Skips segments that are
-    /// full of unevictable objects.
+    /// Starts to evict the given segments, even if their objects were recently used. `leaders` identifies each segment by its first region.
+    /// Skips segments that are full of unevictable objects.
     fn begin_evictions(&mut self, leaders: &[u32]) -> Vec<SegmentTurn<'a>> {
         let eviction = self.eviction;
         let turns = leaders.iter().filter_map(|leader| SegmentTurn::begin(eviction, *leader));
@@ -345,8 +347,8 @@ impl<'a> Reclaimer<'a> {
         any
     }
 
-    /// Copies the surviving objects out of a segment. Returns `false`, and cancels the eviction, if data that must survive may remain in
-    /// the segment.
+    /// Copies the objects that survive eviction out of a segment. If any data that must survive might have been left behind, cancels the
+    /// eviction and returns `false`.
     fn evacuate(&mut self, turn: &SegmentTurn<'_>) -> bool {
         let segments = self.segments;
         // Start copying only if all protected objects fit. A partial copy would use up the last free regions, and leave no room to empty

@@ -10,12 +10,13 @@ const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_HEADROOM_BYTES: u64 = 64 << 20;
-/// Maximum memory left free for other processes. This covers their assumed growth over the longest interval between measurements; more
-/// would only shrink the RAM cache on a large, busy machine.
+/// Maximum memory left free for other processes. It is as much as they are assumed to allocate in the longest interval between two
+/// measurements. A larger reserve would only shrink the RAM cache on a large, busy machine.
 const MAX_HEADROOM_BYTES: u64 = 4 << 30;
 
-/// Returns the default memory limit for frames (the RAM cache), given a disk cache of `size` bytes. Uses most of a cgroup limit, which is
-/// meant for this process, but only half of a machine's memory, which may be shared.
+/// Returns the default memory limit of the RAM cache, for a disk cache of `size` bytes. Under a cgroup limit, the RAM cache may use most of
+/// that limit, because it is meant for this process. Otherwise it may use only half of the machine's memory, which other processes may
+/// share.
 pub(crate) fn default_memory_limit(size: u64, machine: u64, group_limit: Option<u64>) -> u64 {
     let max_bytes = group_limit.map_or(machine / 2, |limit| limit.saturating_sub(headroom(limit)));
     if size > SMALL_CACHE_BYTES { size.min(max_bytes) } else { 0 }
@@ -36,8 +37,8 @@ pub(super) fn slack(rooms: &[MemoryRoom]) -> u64 {
     rooms.iter().map(of).min().unwrap_or(u64::MAX)
 }
 
-/// Returns the delay until the next memory measurement: the time that a fast-growing process needs to allocate `slack` bytes, within fixed
-/// bounds.
+/// Returns the delay until the next memory measurement. This is the time in which a fast-growing process could allocate `slack` bytes,
+/// clamped to `MIN_CHECK_INTERVAL..=MAX_CHECK_INTERVAL`.
 pub(super) fn next_check_delay(slack: u64) -> Duration {
     Duration::from_millis(slack / GROWTH_BYTES_PER_MS).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
 }

@@ -93,7 +93,8 @@ impl Object {
         self.divided().filter(|_| self.frames().is_enabled() && self.part_pins().is_some())
     }
 
-    /// Implements [`Self::read`] through the RAM cache. A read for encryption avoids the copy if `range` is within one 2 MiB frame.
+    /// Implements [`Self::read`] through the RAM cache. The bytes are normally copied. If `reason` is `Encrypt` and `range` is within one 2
+    /// MiB frame of the RAM cache, the copy can be avoided.
     pub(super) async fn read_framed(
         &self,
         divided: DividedBody,

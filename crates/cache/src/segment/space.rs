@@ -35,7 +35,8 @@ pub(crate) enum SegmentClass {
 const CLASS_COUNT: usize = 6;
 
 impl SegmentClass {
-    /// The segment classes that have their own on-disk code, indexed by that code.
+    /// The segment classes, indexed by their on-disk code. Omits `SmallKept` and `LargeKept`, which use the codes of `SmallMain` and
+    /// `LargeMain`.
     pub(crate) const ALL: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
 
@@ -115,7 +116,8 @@ pub(crate) struct Segment {
     pub(crate) live_bytes: u64,
 }
 
-/// The allocation map of the cache file. Records which regions are free, and which segment owns each used region.
+/// The allocation map of the cache file. The file is divided into fixed-size regions, and a segment is a run of adjacent regions. The map
+/// records which regions are free, and which segment owns each used region.
 #[derive(Debug)]
 pub(crate) struct SpaceMap {
     region_size: u64,
@@ -133,16 +135,17 @@ pub(crate) struct SpaceMap {
     ended_lanes: Vec<u32>,
     next_seq: u64,
     next_age: u64,
-    /// Identifies the segments opened since eviction began copying surviving objects: their sequence numbers are at least this value.
-    /// `None` while eviction is not copying.
+    /// While eviction is copying surviving objects, the value that `next_seq` had when the copying began. Segments with this sequence
+    /// number or a higher one were opened since then. `None` at other times.
     copies_from: Option<u64>,
 }
 
 /// Maximum number of regions to which a segment is extended, unless a single large reservation needs more. Segments are pinned and evicted
 /// whole, so they should stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
-/// A segment whose free tail is too short for a write is extended only if that tail exceeds `1 / MAX_WASTE_DIVISOR` of the segment. A
-/// smaller tail is left unused, because longer segments make eviction coarser and mix hot and cold objects.
+/// Decides what happens when a write does not fit into a segment's remaining space. If that space exceeds `1 / MAX_WASTE_DIVISOR` of the
+/// segment, the segment may be extended. Otherwise the space is left unused, because longer segments make eviction coarser and mix hot and
+/// cold objects.
 const MAX_WASTE_DIVISOR: u64 = 16;
 
 impl SpaceMap {
@@ -236,8 +239,8 @@ impl SpaceMap {
         self.ended_lanes.extend(self.lanes.remove(&body));
     }
 
-    /// Closes a partly filled segment that a large upload left open, so that the segment can be evicted, and returns its first region. Does
-    /// so only once about a quarter of the file has been written since the segment was opened.
+    /// Closes a stale, partly filled segment that a large upload left open, so that it can be evicted. A segment is stale once about a
+    /// quarter of the cache file has been written since it was opened. Returns the first region of the closed segment.
     pub(crate) fn close_stale_lane(&mut self) -> Option<u32> {
         let leader = *self.ended_lanes.first()?;
         let is_stale = self.segment(leader)?.seq + self.owner.len() as u64 / 4 < self.next_seq;

@@ -67,7 +67,7 @@ pub(crate) struct IndexTable {
     writing: Mutex<SlotSearch>,
     len: AtomicU64,
     client_objects: AtomicU64,
-    /// Counts insertions and removals. A std atomic even under loom, because the table does not synchronise through it.
+    /// Counts insertions and removals. It is not used for synchronisation, so it stays a `std` atomic in loom tests.
     changes: std::sync::atomic::AtomicU64,
     /// Whether any entry's use counter has changed. Not used for synchronisation, so loom need not model it.
     marks_changed: AtomicBool,

@@ -9,8 +9,8 @@ pub(super) fn is_heartbeat(message: &Message) -> bool {
     message.get_msg_type() == MessageType::MsgHeartbeat
 }
 
-/// Drops redundant heartbeats from Raft's outgoing queue. Only the last heartbeat per member is kept, because its response also confirms
-/// all earlier reads. Heartbeats to idle learners are dropped.
+/// Drops redundant heartbeats from Raft's outgoing queue. Each member needs only the last heartbeat, because the reply also confirms
+/// leadership for the reads that wait on earlier heartbeats. All heartbeats to idle learners are dropped.
 pub(super) fn drop_redundant(raft: &mut Raft<RaftStorage>) {
     let mut messages = std::mem::take(&mut raft.msgs);
     let mut receivers = Vec::new();

@@ -192,9 +192,9 @@ impl Peer {
         &self.append
     }
 
-    /// Waits until the outbound connection for `lane` is needed. Returns immediately except for the append lane, which carries Raft log
-    /// entries. That lane is needed once it is marked as required, or once the peer has opened its own append lane and so expects a `Hello`
-    /// and ping replies.
+    /// Waits until the outbound connection of kind `lane` is needed. Only the append connection, which carries Raft log entries, ever has
+    /// to wait. The wait ends when that connection is marked as required. It also ends when the peer opens its own append connection,
+    /// because the peer then expects a `Hello` and ping replies.
     pub(crate) async fn until_needed(&self, lane: Lane) {
         while lane == Lane::Append && !self.append.is_required() && !self.has_dialled(lane) {
             self.append.wake.notified().await;

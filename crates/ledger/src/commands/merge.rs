@@ -80,8 +80,9 @@ fn all_keys<K: Ord + Clone, V>(ours: &BTreeMap<K, V>, theirs: &BTreeMap<K, V>) -
     ours.keys().chain(theirs.keys()).cloned().collect()
 }
 
-/// Finds a repository that the ledger `owning` imported from a local folder, while the ledger `keeping` independently kept an upstream
-/// version under the same name. A local import hides upstream versions, so merging would silently hide the kept one.
+/// Finds a repository name on which two ledgers conflict. The ledger `owning` imported a local folder under the name. The ledger `keeping`
+/// independently protects an upstream version of that name from eviction. A local import hides upstream versions, so merging would silently
+/// hide the protected version.
 fn own_name_conflict<'a>(owning: &'a Content, keeping: &Content) -> Option<&'a RepositoryId> {
     let new_own_names = repositories_where(owning, &keeping.position, Item::is_own_unknown_to);
     let is_kept_of_service =

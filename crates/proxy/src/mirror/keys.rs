@@ -42,8 +42,8 @@ pub(super) fn select_headers(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
     named.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// Returns the cache key for `mirrored`, based on the normalized URL. Falls back to the unnormalized key of earlier releases if a response
-/// is stored only under that key.
+/// Returns the cache key for `mirrored`, based on the normalized URL. Earlier releases did not normalize the URL. If a response is stored
+/// only under such an old key, returns the old key.
 pub(super) fn key(
     mirrors: &MirrorService,
     client: &ProxyRequest,
@@ -120,8 +120,9 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
 
 /// Returns the requester's identity, to be hashed into the cache key. `None` for an anonymous request.
 ///
-/// A route with its own credentials is identified by its path, so that changing the password keeps the cache valid. The route is also
-/// included if the client names another host, because a second route may cache the same URLs for different clients.
+/// If the route has its own credentials, the identity contains the route's path instead of them, so a password change keeps the cache
+/// valid. If the request is for a host other than the origin, the identity also contains the route's path. A second route may cache that
+/// host's URLs for different clients.
 fn requester_identity(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
     let route_counts = mirrored.located.elsewhere.is_some() || settings.has_route_scoped_keys();

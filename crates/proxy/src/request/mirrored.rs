@@ -30,16 +30,16 @@ pub(crate) const WITNESS_HEADER: HeaderName = HeaderName::from_static("straightw
 /// An import cannot be recognized just by its lack of an origin fingerprint ([`WITNESS_HEADER`]), because bodies fetched by an early
 /// release lack one too.
 pub(crate) const IMPORTED_HEADER: HeaderName = HeaderName::from_static("straightway-imported");
-/// Internal header that preserves the headers of a file's last fully cached version, one `NAME:VALUE` per line. Set when a new version is
-/// known but its body is not cached yet, as a fallback for outages.
+/// Internal header that lets the node fall back to a file's last fully cached version during an outage. It holds that version's headers,
+/// one `NAME:VALUE` per line. It is set when a newer version is known but its body is not cached yet.
 pub(crate) const FORMER_VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-former");
-/// Request header stating that the requester verifies the returned range itself. Such a request is served even while other range requests
-/// for the file are refused because of a digest mismatch.
+/// Request header stating that the requester verifies the returned range itself. After a digest mismatch, ordinary range requests for the
+/// file are refused. Requests with this header are still served.
 pub(crate) const COMPARED_HEADER: HeaderName = HeaderName::from_static("straightway-compared");
 /// Request header that tells another member to serve only digest-verified slices. Earlier releases ignore it.
 pub(crate) const ONLY_VERIFIED_HEADER: HeaderName =
     HeaderName::from_static("straightway-only-verified");
-/// Request header that tells another member which part of the resource ([`MirrorStep`]) is wanted.
+/// Request header that tells another member which of the resource's cache entries ([`MirrorStep`]) is wanted.
 const STEP_HEADER: HeaderName = HeaderName::from_static("straightway-step");
 /// Request header that tells another member the `ETag` of the wanted body.
 const VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-version");
@@ -53,14 +53,14 @@ const LISTING_HEADER: HeaderName = HeaderName::from_static("straightway-listing"
 pub(crate) struct MirrorRequest {
     pub(crate) located: Arc<LocatedResource>,
     pub(crate) step: MirrorStep,
-    /// The client's `Authorization` value. It is left out of the cache request's headers, because it is either hashed into the cache key
-    /// or, for a shared body, was checked by an earlier request.
+    /// The client's `Authorization` value. The cache request does not carry it as a header, because it is hashed into the cache key
+    /// instead. For a body that users share, an earlier request has already checked it.
     pub(crate) credentials: Option<HeaderValue>,
     /// The file's entry in the origin's index, looked up on first use.
     pub(crate) listed: Arc<OnceCell<Entry>>,
 }
 
-/// The part of a resource that a mirror requests from the cache.
+/// The cache entry that a mirror requests. A resource is stored either as one entry, or as a name entry that points to a separate body.
 #[derive(Debug, Clone)]
 pub(crate) enum MirrorStep {
     /// The headers and the body, as one cache entry.
@@ -95,8 +95,8 @@ pub(crate) fn seems_imported(body: &HeaderMap) -> bool {
     body.contains_key(IMPORTED_HEADER) || !body.contains_key(WITNESS_HEADER)
 }
 
-/// Identifies a shared body. It is built only from the origin's response to the client's own credentials, so knowing a digest is not enough
-/// to read the body.
+/// Identifies a body that several users share. The value is built only from the origin's response to a request with the client's own
+/// credentials. A client therefore cannot read the body just by knowing its digest.
 #[derive(Debug, Clone)]
 pub(crate) struct BodyName {
     /// The body's strong `ETag`. It is made from the digest, if there is one.
@@ -203,8 +203,8 @@ impl MirrorStep {
         }
     }
 
-    /// Parses which part of the resource another member requests. Also updates `located` with the index entry that the member sent, and
-    /// turns off link rewriting if the member asks for that.
+    /// Reads from another member's request headers which cache entry it wants. If the member sent the file's index entry, stores that in
+    /// `located`. If the member wants the document unchanged, turns off link rewriting in `located`.
     pub(crate) fn from_member_headers(
         fields: &HeaderMap,
         located: &mut LocatedResource,

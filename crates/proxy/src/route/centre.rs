@@ -36,8 +36,9 @@ pub(super) struct OriginFinding {
 }
 
 impl Centre {
-    /// Replaces the `self.public` prefix of `link` with `self.origin`, or returns `None` if `link` lacks that prefix. The link may have the
-    /// host of either address, because relative links resolve to the origin's host.
+    /// Rewrites a link from the upstream mirror's public address (`self.public`) to its configured address (`self.origin`). Returns `None`
+    /// if the link is not under the public address. The public path is also recognized on the configured host, because relative links
+    /// resolve to that host.
     fn rewrite_to_origin(&self, link: &Uri) -> Option<Uri> {
         let target = link.path_and_query()?.as_str();
         let rest = target.strip_prefix(self.public.path())?;
@@ -98,8 +99,8 @@ impl Route {
         self.finding.lock().centre.take()
     }
 
-    /// Whether requests for hosts other than the origin should wait for a probe of the origin. If the probe finds another Straightway
-    /// mirror there, those requests go through that mirror. Returns `false` once a probe has given an answer or has been slow.
+    /// Whether requests for other hosts should wait until the origin has been probed. The probe shows whether the origin is another
+    /// Straightway mirror, in which case those requests go through it. After a probe has given an answer or has been slow, returns `false`.
     pub(crate) fn waits_for_probe(&self) -> bool {
         let finding = self.finding.lock();
         finding.noted.is_none() && finding.attempted.is_none()

@@ -111,8 +111,9 @@ impl Routes {
 }
 
 impl Route {
-    /// Whether `host`, taken from a user-supplied URL, can be a host through which clients reach this route. `node` is the node's own host.
-    /// Cache keys look like URLs too, so without this check a catch-all route would match the keys of other origins.
+    /// Whether clients can reach this route through `host`, which comes from a user-supplied URL. `node` is the node's own host. The input
+    /// may also be a cache key, which looks like a URL at an origin. Without this check, a catch-all route would mistake such a key for one
+    /// of its own URLs.
     fn is_client_host(&self, host: &str, node: &str) -> bool {
         host.eq_ignore_ascii_case(node)
             || self.settings.host.is_some()

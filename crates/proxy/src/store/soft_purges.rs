@@ -21,8 +21,8 @@ use crate::clock::now_ms;
 
 /// The timeout for writing the soft purge rules to their file.
 const FILE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of URL bytes in a soft purge rule for a mirror's mutable resources, such as tags ([`pointer_rule`]). Longer URLs are
-/// truncated.
+/// Maximum length in bytes of the URL in a [`pointer_rule`]. Longer URLs are truncated. Such a rule soft-purges a mirror's mutable
+/// resources, such as tags.
 const MAX_POINTER_BYTES: usize = 512;
 
 /// The active soft purge rules, and the file that persists them across restarts.

@@ -36,7 +36,8 @@ pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the response's purge tags, and whether any were dropped to fit the limits. Only tags from `Surrogate-Key` and `xkey` are
-/// dropped. Origins write those headers for caches with other limits, so an excess there should not make the response uncacheable.
+/// dropped. Those headers are meant for other caches, which have different limits, so exceeding this cache's limits should not make the
+/// response uncacheable.
 fn tags_within_limits(head: &Stored) -> (Vec<&str>, bool) {
     // Most responses have no tag header, and one pass over the header names is cheaper than three lookups.
     if !head.headers().keys().any(|name| TAG_HEADERS.contains(name)) {

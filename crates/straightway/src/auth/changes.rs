@@ -51,8 +51,8 @@ impl TokenChange {
     }
 }
 
-/// Returns an error message if the new `token` looks like a damaged copy of the `former` token. Two cases are detected: a truncated token
-/// in a file that is still being written, and two tokens on one line after `>>` appended to a file without a final newline.
+/// Returns an error message if the new `token` looks like a damaged copy of the `former` token. The token may be truncated, because its
+/// file is still being written. Or it may be two tokens on one line, because `>>` appended to a file that had no final newline.
 fn detect_damage(former: &str, token: &str) -> Option<&'static str> {
     if former.len() >= MIN_RANDOM_TOKEN_BYTES
         && token.len() < MIN_RANDOM_TOKEN_BYTES

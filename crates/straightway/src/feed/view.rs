@@ -67,8 +67,8 @@ impl RingView {
 pub(super) struct FilterTable {
     by_value: HashMap<Filter, u32>,
     entries: HashMap<u32, SharedFilter>,
-    /// The ID for the next new filter. IDs are never reused, because event batches are cached by filter ID, and a new filter could
-    /// otherwise get the batch of a removed one.
+    /// The ID for the next new filter. IDs are never reused, because event batches are cached by filter ID. With a reused ID, a new filter
+    /// could get a removed filter's batch.
     next: u32,
 }
 

@@ -4,8 +4,8 @@ use super::messages::PruneReason;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PruneRules {
     pub(super) keep_last: Option<usize>,
-    /// A version is unused if it was added and last pulled before this time. `None` if the request has no age rule, and `Err` with the
-    /// reason if usage is unknown.
+    /// The cutoff time of the age rule. A version is unused if both its addition and its last pull are older. `None` if the request has no
+    /// age rule. If usage is unknown, `Err` gives the reason.
     pub(super) cutoff_ms: Option<Result<u64, PruneReason>>,
     /// The start of the recent-use period, `now - unused_for_ms`. A version added or pulled at or after this time is retained.
     pub(super) recent_ms: u64,
@@ -26,8 +26,8 @@ pub(super) enum VersionFirmness {
 pub(super) struct VersionFacts {
     /// A reason to retain the version regardless of the rules, such as a tag that points to it.
     pub(super) obstacle: Option<PruneReason>,
-    /// Set if missing information, such as an unreachable member, makes removal unsafe. The version is retained for this reason if no other
-    /// reason applies.
+    /// Set if removal is unsafe because information is missing, for example when a member is unreachable. The version is then retained.
+    /// This reason is reported only if there is no other reason to retain it.
     pub(super) doubt: Option<PruneReason>,
     pub(super) firmness: VersionFirmness,
     pub(super) is_complete: bool,
@@ -44,8 +44,9 @@ pub(super) struct VersionFacts {
 }
 
 impl VersionFacts {
-    /// Returns a key that sorts versions from oldest to newest. `least` is the lowest [`VersionFirmness`] among the compared versions. Only
-    /// imported and kept versions are sure to have a ledger sequence number, so other comparisons use wall-clock time.
+    /// Returns a key that sorts versions from oldest to newest. If all compared versions are imported or kept, the key is the ledger
+    /// sequence number. Other versions may lack that number, so the key is then the wall-clock time. `least`, the lowest
+    /// [`VersionFirmness`] among the compared versions, selects the case.
     fn age_key(&self, least: VersionFirmness) -> (u64, usize) {
         let is_in_ledger = least >= VersionFirmness::Imported;
         (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)
@@ -108,8 +109,8 @@ impl PruneRules {
     }
 }
 
-/// Returns the sorted age keys of the versions that compete for the `keep_last` places with a version of priority `firmness`. A competitor
-/// needs at least that priority. It must also be complete, unless `firmness` is `PartlyPulled`.
+/// Returns the sorted age keys of the versions that count towards `keep_last` when a version of priority `firmness` is judged. Only
+/// versions of the same or a higher priority count. Incomplete versions count only if `firmness` is `PartlyPulled`.
 fn competing_age_keys(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let rivals = versions.iter().filter(|version| {
         version.firmness >= firmness

@@ -48,7 +48,7 @@ impl RemovalWatch {
         }
     }
 
-    /// Returns the voters that reject this node as a non-member, or `None` unless they are a majority of the other voters.
+    /// If a majority of the other voters rejects this node as a non-member, returns those voters. Otherwise returns `None`.
     fn refusing_majority(&self) -> Option<Vec<RaftId>> {
         let voters = self.progress.detail().conf_state.voters;
         let refused = self.members.lock();
@@ -58,8 +58,8 @@ impl RemovalWatch {
     }
 }
 
-/// Stops this node if a majority of the other voters keeps rejecting it as a non-member. Returns early once no member rejects it. Polling
-/// is needed because each rejection is reported only once, possibly before this node knows the voters.
+/// Stops this node if a majority of the other voters keeps rejecting it as a non-member. Returns early if all rejections are cleared. Each
+/// rejection is reported only once, and the node may not know the voters at that time, so this task polls for a majority.
 async fn stop_if_removed(watch: Weak<RemovalWatch>) {
     let mut looks = 0;
     while looks < CHECKS_BEFORE_REMOVAL {

@@ -147,8 +147,8 @@ async fn wait_for_slice(
 /// Handles to one slice: the bytes as received from the origin, and the cached object. Either may be absent.
 type Held = (Option<Arc<SharedBody>>, Option<Object>);
 
-/// Looks up slice `index` in the running download. Returns `None` if the slice is still on its way, so the caller must keep waiting.
-/// Otherwise returns the slice's received bytes and its cached object, which are both `None` if the download does not hold the slice.
+/// Looks up slice `index` in the running download. Returns `None` if the caller must keep waiting for the slice. Otherwise returns the pair
+/// `(received bytes, cached object)`. If the download does not have the slice, the pair is `(None, None)`.
 #[expect(clippy::option_option, reason = "the outer one ends a wait")]
 fn try_get_slice(
     bodies: &BodyService,

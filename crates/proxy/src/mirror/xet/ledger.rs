@@ -35,7 +35,8 @@ pub(super) struct TermLedger {
     chain: Vec<u64>,
     /// The index of the highest term (a byte range of the file) that a client has requested.
     pub(super) wanted: u64,
-    /// This member's bid to be the one that reads and verifies the file. It is withdrawn when another member has a higher bid.
+    /// This member's bid in the election of the member that reads and verifies the file. If another member bids higher, this bid is
+    /// withdrawn.
     pub(super) claim: ReaderClaim,
 }
 
@@ -109,8 +110,9 @@ impl TermLedger {
         }
     }
 
-    /// Reactivates each ledger ID restored from disk if all other `members` have restored it too. Does nothing if a member from before the
-    /// restart is missing. `answers` holds each member's final synchronization message. Returns whether any ID was reactivated.
+    /// Lets downloads use the ledger IDs from before a restart again, and returns whether any ID was reactivated. All members from before
+    /// the restart must be in `members`. An ID is then reactivated if every other member has also restored it from disk. `answers` holds
+    /// each member's final synchronization message, which lists its restored IDs.
     pub(super) fn reactivate_ids(&mut self, members: &[u64], answers: &[LedgerPage]) -> bool {
         if !self.former_members.iter().all(|member| members.contains(member)) {
             return false;

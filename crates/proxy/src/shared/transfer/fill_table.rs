@@ -176,9 +176,9 @@ impl FillTable {
         self.fills.lock().get(&number).cloned()
     }
 
-    /// Whether `request` must not join the running download of the body that `slices` identifies. This applies only to a body that is too
-    /// large to cache, whose slices are stored temporarily. Such a download cannot be joined once its readers have left, or by a
-    /// cache-warming request, which needs a lasting copy.
+    /// Whether `request` is barred from joining the running download of the body that `slices` identifies. This happens only if the body is
+    /// too large to cache, so that its slices are stored temporarily. A cache-warming request is then barred, because it needs a lasting
+    /// copy. Once the download's readers have left, all requests are barred.
     pub(crate) fn is_unjoinable_for(
         &self,
         request: &ProxyRequest,
@@ -200,8 +200,8 @@ impl FillTable {
         }
     }
 
-    /// Returns the prefetch concurrency limit for a download with `of_this_fill` running requests. Active downloads share
-    /// [`MAX_PREFETCH_REQUESTS`] equally.
+    /// Returns how many concurrent prefetch requests one download may have. Active downloads share [`MAX_PREFETCH_REQUESTS`] equally.
+    /// `of_this_fill` is the number of requests that this download is already running.
     pub(crate) fn prefetch_limit(&self, of_this_fill: usize) -> usize {
         let of_others = self.running.load(Ordering::Relaxed).saturating_sub(of_this_fill);
         let equal = MAX_PREFETCH_REQUESTS.div_ceil(self.busy.load(Ordering::Relaxed).max(1));

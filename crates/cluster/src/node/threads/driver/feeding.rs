@@ -39,9 +39,9 @@ impl Driver {
         self.tasks.send(task).map_err(|_| stopped())
     }
 
-    /// Defers a leader's append message while the backlog is full, or returns the message if it can be handled now. A deferred message
-    /// keeps `held`, its share of the memory allowed for the sender's messages. This slows the leader's appends without blocking votes and
-    /// heartbeats.
+    /// Defers a leader's append message if the backlog of unapplied entries is full. Hands the message back if it can be handled now.
+    /// `held` is the message's share of the sender's memory budget, and is not released while the message is deferred. This slows the
+    /// leader's appends without blocking votes and heartbeats.
     pub(super) fn defer_if_backlog_full(
         &mut self,
         lane: Lane,
