@@ -95,7 +95,7 @@ pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<SitedRecord>,
     /// The digest of the bundle, from [`BundleContents::digest`].
     pub(crate) digest: String,
-    /// The versions and the holds of lock files that an update only lists again, so that it must not restore them.
+    /// Versions and lock file holds repeated from earlier bundles. If one is removed meanwhile, the import must not restore it.
     pub(crate) preconditions: Vec<Precondition>,
     skipped: BTreeSet<String>,
     import: Import,
@@ -232,8 +232,8 @@ fn find_sites(
 }
 
 impl Import {
-    /// Fills `known_keys` with the bundle's cache keys that the ledger (the list of kept and imported versions) already uses. Call this
-    /// before the import leases its files to protect them from eviction, because a lease adds all their keys to the ledger.
+    /// Records in `known_keys` which of the bundle's cache keys the ledger (the list of kept and imported versions) already has. Call this
+    /// before taking the import's lease (eviction protection), which adds all the keys to the ledger.
     async fn note_known_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
         for (_, destination, _) in
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
