@@ -50,9 +50,9 @@ pub(crate) fn default_index_memory(size: u64) -> u64 {
     index_memory_for(size, usable_memory())
 }
 
-/// Computes the default memory limit of the index for a cache file of `size` bytes. `size / 2048` bytes can index a file full of 80 KB
-/// objects, which take two index entries each. The limit is capped at a quarter of `system_memory`, so that a small machine with a large
-/// disk evicts objects rather than running out of memory.
+/// Computes the index's default memory limit for a cache file of `size` bytes. The base value is `size / 2048`, enough for a file full of
+/// 80 KB objects at two index entries each. It is capped at a quarter of `system_memory`, so that a small machine with a large disk evicts
+/// objects rather than running out of memory.
 fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
     (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(MIN_DEFAULT_INDEX_MEMORY)
 }

@@ -26,15 +26,15 @@ pub struct Artifact {
     pub revision: Option<String>,
     /// The branches and tags that point to this version.
     pub pointers: Vec<String>,
-    /// The branches and tags for which this version is served while the origin is unavailable. Each of them points to another version,
-    /// which is not fully stored.
+    /// The branches and tags that fall back to this version while the origin is unavailable. They really point to other versions, but those
+    /// are not fully stored.
     pub fallback_for: Vec<String>,
     /// The signatures and OCI referrers of an image. Fully stored attachments are also included in `files` and `documents`.
     pub attachments: Vec<Attachment>,
     /// Whether this is a signature or OCI referrer of another image. Such an artifact is listed only when requested by tag or digest.
     pub(super) is_attached: bool,
-    /// The records (file lists and metadata) that the ledger has for this version. A package has one record per index that lists it.
-    /// The artifacts of one image share them, because a record lists all tags and a copy per tag would take quadratic space.
+    /// The ledger's records (file lists and metadata) for this version. A package has one record per index that lists it. An image has one
+    /// `Artifact` per tag, and these share the records. Each record lists all tags, so separate copies would take quadratic space.
     pub(crate) records: Arc<Vec<ArtifactRecord>>,
     /// The former names of a renamed model. Filled in only during an export.
     pub(crate) aliases: Vec<String>,

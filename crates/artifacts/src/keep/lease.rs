@@ -25,7 +25,7 @@ pub(super) struct LocalLeases {
     running: Mutex<BTreeSet<LeaseId>>,
 }
 
-/// A lease that protects the files of one running command. Dropping this value ends the lease.
+/// A lease, which temporarily protects the files of one running command from eviction. Dropping this value ends the lease.
 #[derive(Debug)]
 pub(crate) struct CommandLease {
     leases: Arc<LocalLeases>,

@@ -261,7 +261,7 @@ impl SiteLedger {
     }
 }
 
-/// Changes of the ledger, and the checks that precede them.
+/// Methods that change the ledger, or check whether it can be changed.
 impl SiteLedger {
     /// Commits a change to the ledger. On success, the change is durable, and each member has either applied it or can no longer serve
     /// reads.
@@ -327,7 +327,8 @@ impl SiteLedger {
         !member.peer_standings().await.iter().any(is_waiting)
     }
 
-    /// Removes the keeps of an earlier release from the log, once each voter has stored the ledger that replaces them.
+    /// Removes the legacy keep records (an earlier release's eviction protection) from the Raft log. The ledger replaces them, so this does
+    /// nothing until every voter has stored the ledger.
     pub(crate) async fn drop_legacy_keeps(&self) -> Result<(), KeepError> {
         let Some(member) = self.member().filter(|member| !member.cluster.records().is_empty())
         else {
@@ -378,8 +379,8 @@ impl SiteLedger {
         }
     }
 
-    /// Returns whether the cluster has switched from legacy keeps to a ledger. Waits a few seconds if this member does not know yet. Always
-    /// `true` on a standalone node.
+    /// Returns whether the cluster records eviction protection in a ledger, rather than in legacy keep records. If this member does not
+    /// know yet, waits a few seconds. Always `true` on a standalone node.
     pub(crate) async fn has_switched(&self) -> Result<bool, KeepError> {
         let Some(follower) = &self.follower else { return Ok(true) };
         self.require_majority()?;
@@ -499,8 +500,8 @@ impl SiteLedger {
         }) || has_lost_own_names(&ledger)
     }
 
-    /// Applies a Raft log entry. Returns `true` if the entry could not be applied and may remove responses, so that the caller must treat
-    /// it as a missed purge.
+    /// Applies a Raft log entry. Returns `true` if the caller must treat the entry as a missed purge: it could not be applied, and it might
+    /// have removed cached responses.
     pub(crate) async fn apply_entry(&self, index: u64, entry: &[u8]) -> bool {
         match &self.follower {
             Some(follower) => {
@@ -537,8 +538,8 @@ impl SiteLedger {
     }
 }
 
-/// Performs startup recovery on a standalone node: drops the responses that missed purges may have covered, and ends the previous process's
-/// leases.
+/// Performs startup recovery on a standalone node. If purges may have been missed, drops the responses that could be affected. Also ends
+/// the previous process's leases (temporary eviction protection).
 async fn recover_standalone(copy: &LedgerCopy) -> Result<(), KeepError> {
     let responses = &copy.storage.responses;
     let mut turn = copy.write_turn().await;

@@ -25,8 +25,8 @@ pub(super) struct DiskCharge {
 }
 
 impl DiskCharge {
-    /// Computes a disk's initial share of a [`Keep`]'s space reservation: the bytes that the disk already stores under each key prefix in
-    /// `wanted`, capped at the wanted amount.
+    /// Computes one disk's initial share of the space that a [`Keep`] reserves. `wanted` maps each key prefix to the bytes to reserve. For
+    /// each prefix, the share is the number of bytes that the disk already stores, up to the wanted amount.
     pub(super) async fn measure(slot: &DiskSlot, wanted: &StemBytes) -> Result<Self, CacheError> {
         let mut stems = StemBytes::new();
         for (stem, bytes) in wanted {

@@ -218,8 +218,8 @@ impl Disks {
         self.highest_ranked(key, self.active().filter(|slot| self.rank(key, slot) < rank))
     }
 
-    /// Finds the disk that stores the previously opened object `known`. Checks only the indexes, because one disk's purge rules are not
-    /// valid for another disk's objects.
+    /// Finds the disk whose index has the key of `known`, a previously opened object. Does not check whether the object was purged, because
+    /// a disk's purge rules apply only to that disk's objects.
     fn slot_of(&self, known: &Known) -> Option<&DiskSlot> {
         self.active().find(|slot| slot.catalog().index.find(known.0.hash).is_some())
     }

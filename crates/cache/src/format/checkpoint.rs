@@ -28,8 +28,8 @@ pub(crate) struct CheckpointHeader {
     pub(crate) generation: u64,
     /// The number of blocks that hold purge rules.
     pub(crate) rule_pages: u32,
-    /// The count of stores that the sorted key index had seen when this checkpoint was written. Startup uses it to check that the saved key
-    /// index is complete. Zero in format version 2.
+    /// How many object writes the sorted key index had counted when this checkpoint was written. Startup uses the number to check that the
+    /// saved key index is complete. Zero in format version 2.
     pub(crate) stored: u64,
     /// Whether the next startup must search for body parts that belong to no object. `false` only after a clean shutdown that left no such
     /// parts.

@@ -41,8 +41,9 @@ impl ReadSide {
         Err(CacheError::Io { what, path: self.disk.path.clone(), source })
     }
 
-    /// Whether a read error should remove the object from the cache. Corruption and bad sectors always do. Other I/O errors spare a kept
-    /// (eviction-exempt) object. If `key` is unknown, the object is spared if the cache keeps anything at all.
+    /// Whether a read error should remove the object from the cache. Corruption and bad sectors always remove it. Other I/O errors remove
+    /// it unless it is protected from eviction. If `key` is `None` and the cache protects any object, this object is assumed to be
+    /// protected.
     pub(super) fn should_drop_object(&self, error: &CacheError, key: Option<&str>) -> bool {
         match (error, key) {
             (CacheError::Corrupt { .. } | CacheError::Io { what: READING_BAD_SECTOR, .. }, _) => {

@@ -16,8 +16,9 @@ pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
 const NEARBY_READ_BYTES: u64 = 4 * FOLIO_BYTES;
 
 impl ReadSide {
-    /// Prefetches a body part as folios (2 MiB page cache units) if the body is long or close to the previous disk read. Call this before
-    /// reading the part's header, because the kernel cannot create a folio over an already cached 4 KiB page. Blocks.
+    /// Prefetches one extent of a body as folios (2 MiB page cache units). Does so only if the body is long, or the extent is near the
+    /// previous disk read. Call this before reading the extent's header. That read would cache a 4 KiB page, over which the kernel cannot
+    /// create a folio. Blocks.
     pub(super) fn read_folios_of_part(&self, extent: FileRange, body_len: u64) {
         let previous = self.last_cold_part.swap(extent.offset, Ordering::Relaxed);
         let is_near = (1..=NEARBY_READ_BYTES).contains(&previous.abs_diff(extent.offset));

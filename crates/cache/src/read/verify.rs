@@ -222,8 +222,8 @@ impl PinnedExtent {
         description.tail_mark.store(mark.map_or(0, NonZeroU64::get), Ordering::Relaxed);
     }
 
-    /// Reports that a page of this body has left the page cache, which indicates memory pressure. Does nothing if the cache may have
-    /// evicted the page itself, by appending a small object to the same block.
+    /// Reports memory pressure, because a page of this body has left the page cache. Appending a small object to the body's last block also
+    /// drops a page. If that may be the cause, reports nothing.
     fn note_page_dropped(&self) {
         let mark = NonZeroU64::new(self.description.tail_mark.load(Ordering::Relaxed));
         if mark.is_none_or(|mark| !self.reads.disk.pack_tail.is_written_since(mark)) {

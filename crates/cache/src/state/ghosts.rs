@@ -49,10 +49,11 @@ struct State {
 
 /// The time since a key's eviction is measured in ticks, where one tick is `capacity / TICKS_PER_CACHE` evicted bytes.
 const TICKS_PER_CACHE: u64 = 64;
-/// How long an evicted key is remembered: until its queue has evicted four times the cache's capacity. In ticks (see [`TICKS_PER_CACHE`]).
+/// How many ticks (see [`TICKS_PER_CACHE`]) an evicted key is remembered. In that time, the key's queue evicts four times the cache's
+/// capacity.
 const LIFETIME_TICKS: u64 = 4 * TICKS_PER_CACHE;
-/// An eviction counts as premature if the key is stored again before its queue has evicted another quarter of the cache's capacity. That
-/// queue's target size may then grow. In ticks (see [`TICKS_PER_CACHE`]).
+/// An eviction was premature if the key is stored again within this many ticks (see [`TICKS_PER_CACHE`]). In that time, the key's queue
+/// evicts a quarter of the cache's capacity. After a premature eviction, that queue's target size may grow.
 const PREMATURE_TICKS: u64 = TICKS_PER_CACHE / 4;
 /// The minimum and maximum target size of the probation queue (new objects), in percent. The target starts at the minimum.
 const PROBATION_PERCENT: (u64, u64) = (10, 90);
@@ -61,9 +62,9 @@ const PROBATION_PERCENT: (u64, u64) = (10, 90);
 const STEP_FACTOR: u64 = 8;
 /// One object changes the target size of the probation queue (new objects) by at most `capacity / MAX_STEP_DIVISOR`.
 const MAX_STEP_DIVISOR: u64 = 25;
-/// How many percentage points the probation queue (new objects) may exceed its target before it counts as oversized. While it is oversized,
-/// keys that it evicted go straight to the main queue when stored again. The margin is needed because the measured sizes lag behind running
-/// uploads.
+/// The probation queue (new objects) counts as oversized once it exceeds its target by this many percentage points. The margin is needed
+/// because measured sizes lag behind running uploads. While the queue is oversized, a key that it evicted goes straight to the main queue
+/// when stored again.
 const PROBATION_MARGIN_PERCENT: u64 = 10;
 /// The table of evicted keys has one 8-byte slot per this many index entries.
 const ENTRIES_PER_SLOT: u64 = 8;

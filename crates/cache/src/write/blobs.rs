@@ -33,8 +33,9 @@ impl WriteSide {
         self.write_blob_in(number, bytes, |len| self.reserve_for_blob(len))
     }
 
-    /// Durably stores a piece of a keep (eviction exemption) as the internal blob `number`. Blocks. If the cache is full, this may use the
-    /// spare regions reserved for eviction, because changing a keep may be the only way to free space.
+    /// Durably stores a piece of a keep (a record that protects objects from eviction) as the internal blob `number`. Blocks. In a full
+    /// cache, changing a keep may be the only way to free space. This write may therefore use the spare space that is reserved for
+    /// eviction.
     pub(crate) fn write_keep_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
         let segments = &self.catalog.segments;
         self.write_blob_in(number, bytes, |len| {

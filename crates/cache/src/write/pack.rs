@@ -229,8 +229,9 @@ impl PackBuffer {
         Ok(())
     }
 
-    /// Repositions the buffer at file offset `offset`, preserving the bytes that precede `offset` in the same block. Takes those bytes from
-    /// the buffer if `offset` directly follows its content (`adjacent`), and from disk otherwise.
+    /// Moves the buffer to file offset `offset`. Writes cover whole blocks, so the buffer must also hold the bytes from the start of the
+    /// block up to `offset`. If `offset` directly follows the buffered data (`adjacent`), the buffer already has those bytes. Otherwise
+    /// they are read from disk.
     fn start_at(&mut self, device: &dyn Device, offset: u64, adjacent: bool) -> io::Result<()> {
         let base = offset / BLOCK_BYTES * BLOCK_BYTES;
         let shared = usize::try_from(offset - base).map_err(io::Error::other)?;

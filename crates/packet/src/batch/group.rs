@@ -13,9 +13,9 @@ pub(super) struct PacketGroup {
     pub(super) segment: Option<u16>,
 }
 
-/// Groups queued packets into one segmentation offload message, starting at index `first`. The group continues while destination and length
-/// stay the same, and may end with one shorter packet. `count` is the queue length, and `packet(i)` returns a packet's destination and
-/// length. If `join` is `false`, the group has one packet.
+/// Groups queued packets into one segmentation offload message, starting at index `first`. The packets of a group have the same destination
+/// and length, but the last may be shorter. `count` is the queue length, and `packet(i)` returns a packet's destination and length. If
+/// `join` is `false`, the group has one packet.
 pub(super) fn next_group(
     first: usize,
     count: usize,

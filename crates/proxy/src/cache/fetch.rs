@@ -59,8 +59,8 @@ pub(crate) struct OriginFetch {
     /// The node's purge counter before the cache lookup, used to detect purges that race with this fetch.
     purges: u64,
     is_for_client: bool,
-    /// The hint that disables a request modification suspected of causing an origin error. It is saved for the URL if the unmodified retry
-    /// succeeds.
+    /// Set if a change that the node made to the request may have caused an origin error. If the unchanged retry succeeds, this hint is
+    /// saved, and disables the change for the URL.
     blamed: Option<UrlHint>,
     /// Why the previous response was not stored, if the request is being repeated.
     refused: Option<Reason>,
@@ -74,8 +74,8 @@ pub(crate) struct OriginFetch {
     has_taken_over: bool,
 }
 
-/// The role in this fetch of the key's owner, the cluster member that fetches and stores the URL. Applies only if the owner is another
-/// member.
+/// How a fetch uses the key's owner, if that is another cluster member. The owner is the member responsible for fetching and storing the
+/// URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OwnerRole {
     /// Send a shareable request to the owning member first, and store a local copy of the response.
@@ -132,8 +132,8 @@ impl OriginFetch {
         self.finish(obtained).await
     }
 
-    /// Sends the request, and retries until the response is usable. Each retry undoes a modification of the request, which bounds the
-    /// retries.
+    /// Sends the request, and retries until the response is usable. Each retry undoes one of the node's changes to the client's request, so
+    /// the number of retries is bounded.
     async fn send_until_usable(&mut self) -> Result<ObtainedResponse, ProxyError> {
         let mut first = None;
         if self.expects_stripes() {
@@ -309,8 +309,8 @@ impl OriginFetch {
         FetchStep::cached(Grant::for_fetcher(confirmed, response.head.headers), result, None)
     }
 
-    /// Replaces the stored headers of `entry` with `head` after a revalidation. Removes the entry if its purge tags have changed and a
-    /// concurrent purge cannot be ruled out.
+    /// Replaces the stored headers of `entry` with `head` after a revalidation. If the purge tags have changed and one of the new tags may
+    /// have been purged meanwhile, removes the entry.
     async fn update_stored_head(&mut self, entry: &StoredResponse, head: &Stored) {
         if entry.has_tags_of(head) {
             return self.cache.store.renew(entry, head).await;
@@ -541,8 +541,8 @@ impl OriginFetch {
         }
     }
 
-    /// Disables request collapsing for this key after a response that cannot be shared. Does nothing if `status` may result from this
-    /// request's own range, conditions or signature, because other clients may then still get a shareable response.
+    /// Disables request collapsing for this key after an unshareable response. If this request's own range, conditions or signature may
+    /// have caused `status`, does nothing. Other clients may then still get a shareable response.
     fn disable_collapsing(&self, status: StatusCode) {
         if !matches!(status.as_u16(), 304 | 412 | 416)
             && self.request.method == Method::GET

@@ -85,7 +85,8 @@ pub(super) async fn is_origin_centre(
 /// Probes whether the origin is a centre (an upstream Straightway mirror), and records a conclusive result. Returns whether to treat the
 /// origin as a centre for this request.
 ///
-/// `is_serving` means that the origin has just sent content, so a 4xx cannot come from a reverse proxy whose backend is down.
+/// `is_serving` is true if the origin has just sent content. Only then does a 4xx reply to the probe prove that the origin is no longer a
+/// centre. Otherwise the 4xx may come from a reverse proxy whose backend is down.
 async fn probe(
     mirrors: &MirrorService,
     client: &OriginClient,

@@ -26,8 +26,9 @@ const MAX_BODY_BYTES: u64 = 256 << 10;
 type Answer = Result<ProxyResponse, ProxyError>;
 
 impl MirrorService {
-    /// Forwards a read-only `POST`, such as `paths-info`, to the hub. If the body is small enough to buffer, retries anonymously when the
-    /// credentials are refused, and answers from the stored file list when the hub is slow or failing.
+    /// Forwards a read-only `POST`, such as `paths-info`, to the hub. A request whose body is small enough to buffer has two fallbacks. If
+    /// the hub refuses the credentials, the request is retried anonymously. If the hub is slow or failing, the request is answered from the
+    /// stored file list.
     pub(crate) async fn query_with_fallback(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,

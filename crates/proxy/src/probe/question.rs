@@ -37,8 +37,8 @@ pub enum CacheQuestion {
         /// The key prefixes to scan. If empty, scans all keys that may belong to this kind of mirror.
         #[serde(default)]
         prefixes: Vec<String>,
-        /// Whether the caller only needs the per-URL entries of files that are not kept (protected from eviction). This is a hint, so the
-        /// response may include other keys.
+        /// Whether the caller needs only the name entries (URL-to-file mappings) of evictable files. This is a hint, so the response may
+        /// include other keys.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_for_unkept_names: bool,
     },
@@ -56,7 +56,7 @@ pub enum CacheAnswer {
         repositories: Vec<HeldKeys>,
         /// The pull counts, by repository and version.
         pulls: Vec<(String, String, PullCount)>,
-        /// The periods for which `pulls` is complete. Earlier releases do not send it.
+        /// The time periods in which every pull was counted in `pulls`. Earlier releases omit this field.
         #[serde(default)]
         coverage: PullCoverage,
     },
@@ -103,8 +103,8 @@ pub enum Probe {
         etag: Option<String>,
         /// The body's expected length in bytes.
         len: Option<u64>,
-        /// Whether a separate cache entry points to this body, which suggests that the body was once stored. If the body is missing and the
-        /// cache has been full, it is reported as evicted.
+        /// Whether another cache entry points to this body, which suggests that the body was once stored. If such a body is missing from a
+        /// cache that has been full, the probe reports the body as evicted.
         is_named: bool,
     },
 }
@@ -119,7 +119,7 @@ pub struct ProbeResult {
     pub len: Option<u64>,
     /// The number of the body's bytes that this cache has.
     pub stored_bytes: u64,
-    /// Whether any missing data is attributed to eviction. May also be true for a complete response.
+    /// Whether eviction is the presumed cause if data is missing. The flag may be set even if nothing is missing.
     pub was_evicted: bool,
     /// Metadata from the response's headers. `None` for [`Probe::Body`], or if the response was not found.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -3,13 +3,13 @@ use http::Uri;
 
 use super::{Route, ServerTrust};
 
-/// A route logs one warning for each server that its clients are sent to directly, bypassing the node. This is the maximum number of such
-/// warnings per route.
+/// Maximum number of bypass warnings per route. A route warns when its origin sends clients directly to another server, once for each such
+/// server.
 const MAX_WARNINGS: usize = 32;
 
 impl Route {
-    /// Maps an upstream link or redirect `url` to a path on this node. Returns `None` if the mirror would not serve the URL, so clients
-    /// will bypass the node. If the server is missing from `allow_hosts`, that case logs a warning once per server.
+    /// Maps an upstream link or redirect `url` to a path on this node. Returns `None` if the mirror would not serve the URL, in which case
+    /// clients bypass the node. If the URL's server is then missing from `allow_hosts`, logs a warning, once per server.
     pub(crate) fn path_for_client(&self, url: &Uri) -> Option<String> {
         let path = self.path_for(url);
         if path.is_none()

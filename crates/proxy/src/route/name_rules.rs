@@ -120,7 +120,8 @@ impl NameRules {
     }
 }
 
-/// Returns `place` without trailing slashes, or `None` if it has none. Some servers ignore a slash after a file name.
+/// Returns a copy of `place` whose path has no trailing slashes, because some servers ignore a slash after a file name. Returns `None` if
+/// the path does not end with a slash.
 fn without_slash(place: &Place) -> Option<Place> {
     let path = place.path.strip_suffix('/')?.trim_end_matches('/').to_owned();
     Some(Place { path, ..place.clone() })

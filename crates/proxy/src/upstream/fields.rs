@@ -90,8 +90,8 @@ pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<
     Ok(())
 }
 
-/// Applies the route's `request_headers`. Also adds the route's credentials to a read-only request without `Authorization`, except for
-/// mirrors, which add credentials themselves.
+/// Applies the route's `request_headers`. If the request is read-only and has no `Authorization`, also adds the route's credentials. That
+/// step is skipped for mirrors, which add credentials themselves.
 pub(super) fn apply_request_headers(
     method: &Method,
     headers: &mut HeaderMap,

@@ -91,8 +91,8 @@ impl ServerCertVerifier for ListedVerifier {
     }
 }
 
-/// Checks the validity period and host name of an explicitly trusted certificate. Returns `false` if the certificate still needs a trusted
-/// issuer.
+/// Checks the validity period and host name of an explicitly trusted certificate. If the server is a node and the certificate is not a
+/// valid CA certificate, returns `false`. Such a certificate still needs a trusted issuer.
 fn is_valid_without_issuer(
     certificate: &CertificateDer<'_>,
     server: ServerKind,

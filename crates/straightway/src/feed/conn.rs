@@ -39,7 +39,7 @@ pub(super) struct SubscriberConnection {
     /// The offset of the last urgent event, such as a purge, that was considered for sending ahead of the subscriber's backlog. The search
     /// for the next one starts after it.
     pub(super) ahead_to: u64,
-    /// Whether the connection used up its turn with reads or writes still to do. It is then queued in
+    /// Whether the connection still had data to read or write when its turn in the event loop ended. If so, it waits in
     /// [`FeedHub::talkative`](super::hub::FeedHub) for another turn.
     pub(super) talkative: bool,
     /// Maximum number of events that the subscriber may lag behind. The limit is raised while a resumed subscriber replays past events.

@@ -71,8 +71,8 @@ fn may_have_public_url(node: &NodeState, headers: &HeaderMap) -> bool {
         || !node.requests.trust_proxy.is_empty() && headers.contains_key(X_FORWARDED_PREFIX)
 }
 
-/// Whether links in the response might ignore the node's public URL. True if such a URL may apply, and the request claims to come from a
-/// cluster member or from `straightway warm`.
+/// Whether links in the response might ignore the node's public URL. This can happen if the request claims to come from a cluster member or
+/// from `straightway warm`. Always `false` if no public URL can apply to the request.
 pub(super) fn may_skip_public_url(node: &NodeState, headers: &HeaderMap) -> bool {
     may_have_public_url(node, headers)
         && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))

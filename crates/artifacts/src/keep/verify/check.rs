@@ -39,8 +39,8 @@ impl StemCheck {
             && !self.lacks_replicas
     }
 
-    /// Returns `Ok(true)` if every reachable member was able to check its copy. Returns `Ok(false)` if only remote members failed, because
-    /// commands tolerate unavailable members.
+    /// Returns whether every reachable member was able to check its copy. A failure on a remote member gives `Ok(false)` rather than an
+    /// error, because commands tolerate unavailable members.
     ///
     /// # Errors
     /// Fails if `local_member` could not read its own copy.

@@ -31,8 +31,8 @@ impl Ballast {
         Ok(Self { mapping, start, len, states: vec![0; len / page_bytes()].into() })
     }
 
-    /// Frees and reallocates the dummy pages, so that they count as recently used and the kernel reclaims old page cache first. Each 2 MiB
-    /// piece is marked reclaimable before the next is allocated, so that a kernel that is short of memory can reuse it.
+    /// Frees and reallocates the dummy pages. They then count as recently used, so the kernel reclaims old page cache before them. Works in
+    /// 2 MiB pieces, and marks each piece as reclaimable at once. If memory is short, the kernel can then reuse one piece for the next.
     pub(crate) fn renew(&mut self) -> io::Result<()> {
         self.advise(0, self.len, libc::MADV_DONTNEED)?;
         for piece in (0..self.len).step_by(PIECE_BYTES) {

@@ -69,8 +69,8 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
     }
 }
 
-/// Whether this node's cluster secret is wrong. A single mismatch does not show which side is wrong, so two conditions must hold. The
-/// secret must be rejected by an existing member or by all other nodes, and no other node may accept it.
+/// Whether this node's cluster secret is wrong. A single mismatch does not show which side is wrong, so two conditions must hold. First, no
+/// other node accepts the secret. Second, an existing member rejects it, or all other nodes do.
 fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
     let by_member = round
         .0

@@ -174,8 +174,8 @@ impl Applier {
         self.catalogue.write(WRITE_BATCH_ROWS)
     }
 
-    /// Notifies the observer if the entry has a purge or attached application data. Returns `true` for such entries, because their proposer
-    /// waits for all members to apply them.
+    /// If the entry carries a purge or application data, passes that to the application's observer and returns `true`. The proposer of such
+    /// an entry waits until all members have applied it.
     fn notify_observer(&self, committed: &Committed) -> bool {
         let Committed::Command { index, data, .. } = committed else { return false };
         if let Some((request, attachment)) = attachment_of(committed) {

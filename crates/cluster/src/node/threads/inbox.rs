@@ -28,7 +28,7 @@ pub(crate) enum DriverInput {
     Ask(RaftId, Ask, ReplySender<Grant>),
     /// A member has applied the log up to this index.
     Applied(RaftId, u64),
-    /// Answer when no member can serve the objects that the command at this index removed.
+    /// Wait for the removal at this log index to take effect everywhere. The reply is sent once no member can serve the removed objects.
     Release(u64, ReplySender<()>),
     /// Change the members.
     Members(Box<ConfChangeV2>, ReplySender<()>),

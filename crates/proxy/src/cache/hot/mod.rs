@@ -228,8 +228,8 @@ pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
     HotTable::new((ALL_THREADS_BYTES / cache.origins.thread_count()).max(MIN_THREAD_BYTES))
 }
 
-/// Returns the `Cache-Status` value for a hit at `now`, preceded by the interval (Unix milliseconds) in which that value and `Age` stay
-/// correct. Returns `None` if the response is stale.
+/// Returns `(interval, value)`, where `value` is the `Cache-Status` for a hit at `now`. That value and `Age` stay correct during `interval`
+/// (Unix milliseconds). Returns `None` if the response is stale.
 pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, HeaderValue)> {
     let freshness = Some(head.freshness()).filter(|freshness| freshness.is_fresh(now))?;
     // When the age is exactly a whole second, the rounded TTL drops one millisecond later, so the value is valid only that long.

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::commit::Commit;
 
-/// How long a member uses a confirmed pin without asking the others.
+/// How long a member may use a confirmed branch-to-commit pin before it asks the other members again.
 pub(super) const RENEWAL_MS: u64 = 30_000;
 /// How long an unused branch stays pinned to its commit. This covers a ten-minute pause, such as vLLM makes between reading a model's
 /// configuration and its weights.
@@ -15,7 +15,8 @@ pub(super) const LIFETIME_MS: u64 = 600_000 + RENEWAL_MS;
 const MAX_PINS: usize = 100_000;
 pub(super) const MAX_PINS_PER_ADDRESS: usize = 4096;
 
-/// Identifies a pin: the client's address, and a hash of its login and the branch.
+/// Identifies a pin, which ties a branch to one commit for one client. Holds the client's address, and a hash of its credentials and the
+/// branch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PinName(Option<IpAddr>, [u8; 32]);
 
@@ -48,7 +49,8 @@ impl CommitPin {
     }
 }
 
-/// The pins that one node holds. A full table refuses new pins, because evicting one could mix two commits.
+/// One node's pins, each of which ties a client's branch to a commit. A full table refuses new pins. Evicting an old pin instead could give
+/// its client files from two different commits.
 #[derive(Debug, Default)]
 pub(super) struct PinTable {
     pins: BTreeMap<PinName, CommitPin>,
@@ -60,7 +62,8 @@ impl PinTable {
         self.pins.get_mut(name).filter(|pin| pin.expires_ms > now_ms)
     }
 
-    /// Pins `name` to `commit`, or extends that pin's lifetime. Returns `false` if `name` is pinned to another commit or the table is full.
+    /// Pins a client's branch, identified by `name`, to `commit`. If that pin exists, extends its lifetime. Returns `false` if the branch
+    /// is pinned to another commit, or if the table has no room for a new pin.
     pub(super) fn offer(&mut self, name: &PinName, commit: &Commit, now_ms: u64) -> bool {
         if now_ms >= self.next_sweep_ms {
             self.pins.retain(|_, pin| pin.expires_ms > now_ms);

@@ -36,7 +36,8 @@ use crate::upstream::{OriginClient, RequestBody, no_body};
 
 /// The header in a member's `PUT` that carries a [`HolderCall`] for an import or an export.
 pub const BUNDLE_CALL: HeaderName = HeaderName::from_static("straightway-bundle");
-/// A header that makes a member without support for [`BUNDLE_CALL`] reject the `PUT` instead of forwarding it to the origin.
+/// A header that is sent along with [`BUNDLE_CALL`]. A member that does not support such calls then rejects the `PUT`, instead of
+/// forwarding it to the origin.
 const NO_FORWARD_HEADER: (&str, &str) = ("straightway-command", "own");
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 

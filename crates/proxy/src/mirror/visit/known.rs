@@ -42,8 +42,9 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Answers a model request from cached data, resolving its revision from the artifact records. `last` holds the headers of the
-    /// service's last response. Returns `None` if data is missing, or if that response is already from the resolved commit.
+    /// Answers a model request from the cache, using the stored artifact records to resolve the revision to a commit. Returns `None` if
+    /// data is missing. `last` holds the headers of the hub's last response. If that response is already from the resolved commit, also
+    /// returns `None`.
     pub(super) async fn recorded_model(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let hub = self.hub_request()?;
         let reader = self.reader();
@@ -63,7 +64,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Returns the cached document in another `Accept` format, or else the host-independent copy that `warm` stored.
+    /// Finds a cached substitute for the requested document during an outage. First tries the document's other `Accept` formats. Then tries
+    /// the copy that the `warm` command stored for use under any host name.
     pub(super) async fn stored_elsewhere(&self) -> Option<ProxyResponse> {
         match Box::pin(self.stored_in_other_form()).await {
             None => Box::pin(self.stored_for_any_host()).await,
@@ -119,7 +121,7 @@ impl MirrorVisit<'_> {
         NodePath { at, located }
     }
 
-    /// Builds a cache request through `reader`, using the client's method, because the response is sent to the client.
+    /// Builds a cache request whose response will be sent to the client. The request therefore uses the client's HTTP method.
     pub(super) fn request_for_client(
         &self,
         reader: OwnReader<'_>,
@@ -171,9 +173,9 @@ impl MirrorVisit<'_> {
         self.stored_body(named?, &paths).await
     }
 
-    /// Finds a file's name entry (a bodiless response that points to a shared body) in the commit of `pinned`, or in another revision with
-    /// identical content. `stored` lists the cached files as `REVISION/FILE`. The error holds the answer from the commit's file list, if
-    /// that list is available.
+    /// Finds a file's name entry (a bodiless response that points to a shared body). Looks in the commit that `pinned` requests, and then
+    /// in other revisions where the file is identical. `stored` lists the cached files as `REVISION/FILE`. If no entry is found, `Err`
+    /// holds a response generated from the commit's file list, or `None` without such a list.
     async fn name_in_commit(
         &self,
         pinned: &HubRequest,
@@ -205,8 +207,9 @@ impl MirrorVisit<'_> {
         Err(Some(listed))
     }
 
-    /// Decides whether to send `listed`, the answer from the commit's file list, for a file that is not cached for this client. A 404 is
-    /// always sent. Other answers are sent only for `HEAD`, and only if the client may read one of the repository's `stored` files.
+    /// Handles a file that is not cached for this client. `listed` is a response generated from the commit's file list, and is returned if
+    /// the client may see it. A 404 is always returned. Any other response requires a `HEAD` request, and read access to one of the
+    /// repository's cached files (`stored`).
     async fn answer_from_file_list(
         &self,
         pinned: &HubRequest,
@@ -248,8 +251,9 @@ impl MirrorVisit<'_> {
         reader.keys(prefix).await.iter().filter_map(file).collect()
     }
 
-    /// Returns the paths to try for a file: first in `commit`, then in the revisions of the locally cached files (`stored`). Always
-    /// includes the default branch, because its cache entries may be on other members.
+    /// Returns the paths under which a file may be cached, one per revision. The order is `commit`, the default branch, and then the
+    /// revisions that occur in `stored` (the locally cached files). The default branch is always included, because its cache entries may be
+    /// on other members.
     fn candidate_paths(
         &self,
         hub: &HubRequest,

@@ -69,8 +69,8 @@ pub struct MoreSettings {
     pub tokens: Vec<TokenSettings>,
     /// Prefixes of the paths that need a token for reading.
     pub private: Vec<PathPrefix>,
-    /// The client networks allowed to use the data listeners. These clients need no token for private paths that a route serves. An empty
-    /// list disables the check.
+    /// The client networks that may use the data listeners. An empty list disables the check. Clients in these networks can read a route's
+    /// private paths without a token.
     pub allow_clients: Vec<Network>,
     /// Peers whose connections begin with a header of the PROXY protocol.
     pub proxy_protocol: Vec<ProxyPeers>,

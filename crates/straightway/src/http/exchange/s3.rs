@@ -35,9 +35,8 @@ impl Exchange {
         }
     }
 
-    /// Merges `step` into the outcome of the S3 request, which can make several internal requests to the mirror. A hit is recorded only if
-    /// there is no outcome yet or the previous one was a failure, so that it cannot hide a miss. Any other outcome replaces the previous
-    /// one.
+    /// Records the outcome `step` of one internal mirror request. An S3 request can make several of these, and the latest outcome normally
+    /// replaces the previous one. A hit is the exception: it replaces only a failure, so that it cannot hide a miss.
     pub(crate) fn record_s3_step(&self, step: RouteOutcome) {
         let Some(note) = &self.s3 else { return };
         let outcome = &mut note.lock().outcome;

@@ -39,7 +39,8 @@ pub(in crate::http) fn map_put_result(
     }
 }
 
-/// Converts a 401 error to plain text if the key uses the Nx protocol, so that Nx can display it. Otherwise returns `Err(problem)`.
+/// If the key uses the Nx protocol, converts a 401 error to a plain text response, which Nx can display. In all other cases, returns
+/// `Err(problem)`.
 pub(in crate::http) fn map_auth_error(
     node: &NodeState,
     parts: &Parts,

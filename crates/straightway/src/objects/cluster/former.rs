@@ -59,9 +59,9 @@ pub(crate) async fn check_new_cluster(
     Err(ClusterError::Config { what })
 }
 
-/// Refuses to start a member that has lost its records of kept (eviction-protected) content, for example because a disk is not mounted. If
-/// every member started and reported the loss, the content would lose its protection. The check passes if another member can supply a
-/// record.
+/// Refuses to start a member that has lost its records of eviction-protected content, unless another member can supply a record. An
+/// unmounted disk can cause such a loss. Without this check, all members could start and report their records as lost, which would end the
+/// content's protection.
 ///
 /// # Errors
 /// [`ClusterError::Config`] says what is at stake and what to do.
