@@ -51,7 +51,7 @@ const MAX_BYTES_WITHOUT_CRC: u64 = 16 * 1024;
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Logs that a cacheable response could not be stored.
-pub(crate) fn warn_of_dropped_store(bodies: &BodyService, request: &ProxyRequest, why: &NotStored) {
+pub(crate) fn warn_of_dropped_store(bodies: &BodyService, request: &ProxyRequest, why: &StoreFailure) {
     let mut last = bodies.dropped_store.lock();
     if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
         *last = Some(Instant::now());
@@ -178,7 +178,7 @@ impl BodyWriter {
             Ok(()) if request.is_warming() => shared.favor(),
             Ok(()) => {}
             // The length was known in advance, so the fetch has already recorded why the body is not stored.
-            Err(Unfilled::Store(NotStored::TooLong)) if len.is_some() => {}
+            Err(Unfilled::Store(StoreFailure::TooLong)) if len.is_some() => {}
             Err(Unfilled::Upstream(error)) => {
                 if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
                     shared.mark_invalid();
@@ -192,7 +192,7 @@ impl BodyWriter {
                 tracing::debug!(key, %error, "a response is incomplete");
             }
             Err(Unfilled::Store(error)) => {
-                if matches!(error, NotStored::TooLong) {
+                if matches!(error, StoreFailure::TooLong) {
                     // The body's length is unknown here, so report the smallest length that exceeds the limit.
                     bodies.note_too_large(request, left.saturating_add(1), left);
                     bodies.hints.insert(
@@ -204,7 +204,7 @@ impl BodyWriter {
                     let status = shared.head.status();
                     let fields = shared.head.headers();
                     let len = len
-                        .or(matches!(error, NotStored::TooLong).then_some(left.saturating_add(1)));
+                        .or(matches!(error, StoreFailure::TooLong).then_some(left.saturating_add(1)));
                     bodies.refusals.record(request, error.reason(), status, fields, len);
                 }
                 if error.reason() == Reason::CannotStore {
@@ -363,7 +363,7 @@ struct Storing<'a> {
 
 /// Why a response is not stored.
 #[derive(Debug, Error)]
-pub(crate) enum NotStored {
+pub(crate) enum StoreFailure {
     #[error("it is longer than the route allows, or than is safe without a certain end")]
     TooLong,
     #[error("too many others are being stored")]
@@ -380,7 +380,7 @@ pub(crate) enum NotStored {
     Cache(#[from] CacheError),
 }
 
-impl NotStored {
+impl StoreFailure {
     fn reason(&self) -> Reason {
         match self {
             Self::TooLong => Reason::TooLarge,
@@ -391,23 +391,23 @@ impl NotStored {
 }
 
 impl Sink<Received> for Storing<'_> {
-    type Error = NotStored;
+    type Error = StoreFailure;
 
-    async fn write(&mut self, received: &Received) -> Result<(), NotStored> {
+    async fn write(&mut self, received: &Received) -> Result<(), StoreFailure> {
         let new = received.buffer.len() - received.from;
         let Some(left) = self.left.checked_sub(new as u64) else {
             // Finish without committing, so that lagging readers can still read the bytes already written.
             if let Some(writer) = self.writer.take() {
                 Box::pin(writer.finish_unstored()).await?;
             }
-            return Err(NotStored::TooLong);
+            return Err(StoreFailure::TooLong);
         };
         if let Some(first) =
             self.first_memory.take_if(|_| received.buffer.len() as u64 >= UNIT_BYTES)
         {
             *first = Box::pin(self.fallback.bodies.memory.reserve(None))
                 .await
-                .ok_or(NotStored::NoMemory)?;
+                .ok_or(StoreFailure::NoMemory)?;
         }
         if let Some(sum) = &mut self.sum {
             sum.update(&received.buffer[received.from..]);
@@ -425,14 +425,14 @@ impl Sink<Received> for Storing<'_> {
         Ok(())
     }
 
-    async fn finish(self) -> Result<(), NotStored> {
-        let mut writer = self.writer.ok_or(NotStored::TooLong)?;
+    async fn finish(self) -> Result<(), StoreFailure> {
+        let mut writer = self.writer.ok_or(StoreFailure::TooLong)?;
         writer.write_shared(self.last).await?;
         let _waiting = self.fallback.bodies.memory.add_to_backlog(writer.written());
         if self.guard.is_outdated() {
             // The response was purged. Finish without committing, so that its current readers can still complete.
             writer.finish_unstored().await?;
-            return Err(NotStored::Purged);
+            return Err(StoreFailure::Purged);
         }
         let OriginFallback { bodies, request, head, .. } = self.fallback;
         if let Some(mut sum) = self.sum {
@@ -455,7 +455,7 @@ async fn finish_kept(
     own_key: &str,
     OriginFallback { bodies, request, head, .. }: &OriginFallback,
     seen: Option<Timestamp>,
-) -> Result<(), NotStored> {
+) -> Result<(), StoreFailure> {
     let is_error = head.status().as_u16() >= 400;
     let turn = if is_error {
         bodies
@@ -468,7 +468,7 @@ async fn finish_kept(
     };
     if is_error && turn.is_none() {
         writer.finish_unstored().await?;
-        return Err(NotStored::Overtaken);
+        return Err(StoreFailure::Overtaken);
     }
     Ok(bodies.store.commit_replacement(writer, own_key, None).await?)
 }

@@ -26,7 +26,7 @@ use self::refused::StoreObstacle;
 use self::step::{FetchStep, FirstBytes, ObtainedResponse};
 use self::store_decision::StoreDecision;
 use crate::body::fallback::OriginFallback;
-use crate::body::writer::{BodyWriter, NotStored, warn_of_dropped_store};
+use crate::body::writer::{BodyWriter, StoreFailure, warn_of_dropped_store};
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
@@ -435,15 +435,15 @@ impl OriginFetch {
         head: Stored,
         len: Option<u64>,
         is_admitted: bool,
-    ) -> Result<Option<BodyWriter>, NotStored> {
+    ) -> Result<Option<BodyWriter>, StoreFailure> {
         if self.register_as_writer(&head).is_none() {
             return Ok(None);
         }
         if self.cache.store.is_stalled() {
-            return Err(NotStored::Stalled);
+            return Err(StoreFailure::Stalled);
         }
         let memory =
-            self.cache.bodies.memory.reserve_initial(len).await.ok_or(NotStored::NoMemory)?;
+            self.cache.bodies.memory.reserve_initial(len).await.ok_or(StoreFailure::NoMemory)?;
         let (writer, own_key) =
             self.cache.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await?;
         self.replace_stale(&own_key).await;

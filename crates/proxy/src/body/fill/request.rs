@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::body::fallback::OriginFallback;
 use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
-use crate::body::writer::{BodyWriter, NotStored, warn_of_dropped_store};
+use crate::body::writer::{BodyWriter, StoreFailure, warn_of_dropped_store};
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::origin::verdict::AnswerVerdict;
@@ -290,7 +290,7 @@ impl SliceJob {
         &self,
         index: u64,
         memory: Option<OwnedSemaphorePermit>,
-    ) -> Result<Option<BodyWriter>, NotStored> {
+    ) -> Result<Option<BodyWriter>, StoreFailure> {
         let body = &self.fill.body;
         let key = body.slice_key(index);
         let bytes = body.slice_range(index);
@@ -302,7 +302,7 @@ impl SliceJob {
             return Ok(None);
         };
         guard.record_tags(&body.head);
-        let memory = memory.ok_or(NotStored::Busy)?;
+        let memory = memory.ok_or(StoreFailure::Busy)?;
         let writer = self.bodies.store.begin_slice(&key, &body.head, len).await?;
         Ok(Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory)))
     }
