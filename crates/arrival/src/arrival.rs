@@ -21,9 +21,9 @@ const COPY_BYTES: u64 = 64 * 1024;
 
 /// Read access to the part of a body that has been written to the store so far.
 pub trait Written: fmt::Debug + Send + Sync {
-    /// Waits until the store has written the data at offset `at`, and reads up to `max_len` bytes. Yields `None` if the write is no longer
+    /// Waits until the store has written the data at offset `offset`, and reads up to `max_len` bytes. Yields `None` if the write is no longer
     /// in progress, because it has completed or was abandoned.
-    fn copy(&self, at: u64, max_len: usize) -> Copying;
+    fn copy(&self, offset: u64, max_len: usize) -> Copying;
 }
 
 /// The future of [`Written::copy`].
@@ -34,27 +34,27 @@ pub type Copying = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 pub struct Arrival {
     progress: Mutex<Progress>,
     /// Wakes the writer when it waits for readers. Notified when a reader is dropped, or makes progress on a body that is not being stored.
-    taken: Notify,
+    reader_progress: Notify,
     /// Notified once it is known whether the body was stored.
-    settled: Notify,
+    outcome_known: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Progress {
     /// The newest pieces of the body, each with its offset.
-    recent: VecDeque<(u64, Bytes)>,
-    arrived: u64,
+    recent_chunks: VecDeque<(u64, Bytes)>,
+    arrived_bytes: u64,
     end: Option<End>,
     /// Whether the store has the body.
-    stored: bool,
+    is_stored: bool,
     /// Whether the store stopped accepting the body before all of it was written.
-    unstored: bool,
+    has_store_failed: bool,
     /// Read access to the part of the body that is already in the store.
-    written: Option<Arc<dyn Written>>,
+    partial_copy: Option<Arc<dyn Written>>,
     readers: BTreeMap<u64, Waiting>,
-    next_reader: u64,
+    next_reader_id: u64,
     /// The number of live [`KeptBytes`] guards. While there are any, buffered bytes are not trimmed from memory as they reach the store.
-    keepers: usize,
+    guard_count: usize,
 }
 
 /// How the body ended.
@@ -69,7 +69,7 @@ enum End {
 /// A reader's offset and waker, which the writer uses to apply backpressure and to announce new bytes.
 #[derive(Debug, Default)]
 struct Waiting {
-    at: u64,
+    offset: u64,
     waker: Option<Waker>,
     /// Whether the download no longer waits for this slow reader. Set by [`Reader::overtake`].
     is_overtaken: bool,
@@ -77,41 +77,45 @@ struct Waiting {
 
 impl Progress {
     fn start(&self) -> u64 {
-        self.recent.front().map_or(self.arrived, |(at, _)| *at)
+        self.recent_chunks.front().map_or(self.arrived_bytes, |(offset, _)| *offset)
     }
 
-    /// The bytes from offset `at` to the end of the piece that contains it. `None` if that piece is
+    /// The bytes from offset `offset` to the end of the piece that contains it. `None` if that piece is
     /// not in memory.
-    fn piece_at(&self, at: u64) -> Option<Bytes> {
-        let next = self.recent.partition_point(|(start, _)| *start <= at);
-        let (start, piece) = self.recent.get(next.checked_sub(1)?)?;
-        let skipped = usize::try_from(at - start).ok()?;
-        (skipped < piece.len()).then(|| piece.slice(skipped..))
+    fn piece_at(&self, offset: u64) -> Option<Bytes> {
+        let next_index = self.recent_chunks.partition_point(|(start, _)| *start <= offset);
+        let (start, chunk) = self.recent_chunks.get(next_index.checked_sub(1)?)?;
+        let offset_in_chunk = usize::try_from(offset - start).ok()?;
+        (offset_in_chunk < chunk.len()).then(|| chunk.slice(offset_in_chunk..))
     }
 
     /// Returns the offset of the slowest reader that the download must wait for, or `None` if there are no readers. Readers left behind by
     /// [`Reader::overtake`] count only if no others remain.
     fn slowest_offset(&self) -> Option<u64> {
-        self.readers.values().map(|reader| (reader.is_overtaken, reader.at)).min().map(|(_, at)| at)
+        self.readers
+            .values()
+            .map(|reader| (reader.is_overtaken, reader.offset))
+            .min()
+            .map(|(_, offset)| offset)
     }
 
-    /// Whether a reader at offset `at` has at least `RECENT_BYTES` of unread bytes in memory. If the body is not being stored, the download
+    /// Whether a reader at offset `offset` has at least `RECENT_BYTES` of unread bytes in memory. If the body is not being stored, the download
     /// must then pause to bound its memory.
-    fn must_wait_for(&self, at: u64) -> bool {
-        self.arrived.saturating_sub(at.max(self.start())) >= RECENT_BYTES
+    fn must_wait_for(&self, offset: u64) -> bool {
+        self.arrived_bytes.saturating_sub(offset.max(self.start())) >= RECENT_BYTES
     }
 
     /// Drops the bytes that readers can get from the store.
     fn trim(&mut self) {
-        if self.unstored || self.keepers > 0 {
+        if self.has_store_failed || self.guard_count > 0 {
             return;
         }
-        if self.stored && self.arrived - self.start() > COPY_BYTES {
+        if self.is_stored && self.arrived_bytes - self.start() > COPY_BYTES {
             // Free the buffer, because readers can now continue from the stored body.
-            self.recent.clear();
+            self.recent_chunks.clear();
         }
-        while self.arrived - self.start() > RECENT_BYTES && self.recent.len() > 1 {
-            self.recent.pop_front();
+        while self.arrived_bytes - self.start() > RECENT_BYTES && self.recent_chunks.len() > 1 {
+            self.recent_chunks.pop_front();
         }
     }
 
@@ -121,15 +125,16 @@ impl Progress {
 
     /// Whether the body was stored. `None` until that is known.
     fn outcome(&self) -> Option<bool> {
-        let is_over = self.unstored || matches!(self.end, Some(End::Broken | End::Left));
-        (self.stored || is_over).then_some(self.stored)
+        let has_stopped =
+            self.has_store_failed || matches!(self.end, Some(End::Broken | End::Left));
+        (self.is_stored || has_stopped).then_some(self.is_stored)
     }
 }
 
 impl Arrival {
     /// Number of bytes that have been passed to the readers so far.
     pub fn arrived(&self) -> u64 {
-        self.progress.lock().arrived
+        self.progress.lock().arrived_bytes
     }
 
     /// Whether no more bytes will arrive, because the transfer has completed, failed or been stopped early.
@@ -145,13 +150,13 @@ impl Arrival {
     /// Whether a reader may need bytes that are no longer in memory.
     pub fn has_lagging_readers(&self) -> bool {
         let progress = self.progress.lock();
-        progress.readers.values().any(|reader| reader.at < progress.start())
+        progress.readers.values().any(|reader| reader.offset < progress.start())
     }
 
     /// Waits until all readers are dropped. The writer calls this after the body has ended.
     pub async fn readers_gone(&self) {
         while self.has_readers() {
-            self.taken.notified().await;
+            self.reader_progress.notified().await;
         }
     }
 
@@ -163,11 +168,11 @@ impl Arrival {
     /// Waits until storing the body has succeeded or failed. Returns `true` on success.
     pub async fn is_stored(&self) -> bool {
         loop {
-            let settled = self.settled.notified();
+            let outcome_known = self.outcome_known.notified();
             if let Some(outcome) = self.outcome() {
                 return outcome;
             }
-            settled.await;
+            outcome_known.await;
         }
     }
 
@@ -175,35 +180,42 @@ impl Arrival {
     /// end of the body.
     pub fn reader(self: &Arc<Self>, start: u64, end: Option<u64>) -> Reader {
         let mut progress = self.progress.lock();
-        let id = progress.next_reader;
-        progress.next_reader += 1;
-        progress.readers.insert(id, Waiting { at: start, ..Waiting::default() });
+        let id = progress.next_reader_id;
+        progress.next_reader_id += 1;
+        progress.readers.insert(id, Waiting { offset: start, ..Waiting::default() });
         drop(progress);
-        Reader { arrival: self.clone(), id, at: start, end, stays: false, copying: None }
+        Reader {
+            arrival: self.clone(),
+            id,
+            offset: start,
+            end,
+            may_use_partial_copy: false,
+            pending_read: None,
+        }
     }
 
     /// Returns the whole body if it is complete and buffered as a single chunk, so that the caller needs no [`Reader`].
     #[doc(hidden)]
     pub fn whole(&self) -> Option<Bytes> {
         let progress = self.progress.lock();
-        let is_whole = progress.end == Some(End::Whole) && progress.recent.len() == 1;
-        progress.piece_at(0).filter(|_| is_whole)
+        let is_single_chunk = progress.end == Some(End::Whole) && progress.recent_chunks.len() == 1;
+        progress.piece_at(0).filter(|_| is_single_chunk)
     }
 
     /// Returns a guard that keeps the buffered bytes and all future bytes in memory, for a reader that is created later. The caller must
     /// limit the body's length, because this buffer is unbounded.
     #[doc(hidden)]
     pub fn keep(self: &Arc<Self>) -> KeptBytes {
-        self.progress.lock().keepers += 1;
+        self.progress.lock().guard_count += 1;
         KeptBytes(self.clone())
     }
 
     /// Passes the next bytes to the readers.
-    pub(crate) fn publish(&self, piece: Bytes) {
+    pub(crate) fn publish(&self, chunk: Bytes) {
         let mut progress = self.progress.lock();
-        let at = progress.arrived;
-        progress.arrived += piece.len() as u64;
-        progress.recent.push_back((at, piece));
+        let offset = progress.arrived_bytes;
+        progress.arrived_bytes += chunk.len() as u64;
+        progress.recent_chunks.push_back((offset, chunk));
         progress.trim();
         wake(progress);
     }
@@ -211,34 +223,38 @@ impl Arrival {
     /// Records that the body will not be stored. A reader whose next bytes are no longer in memory gets [`Next::Elsewhere`].
     pub(crate) fn give_up_storing(&self) {
         let mut progress = self.progress.lock();
-        progress.unstored = true;
+        progress.has_store_failed = true;
         wake(progress);
-        self.settled.notify_waiters();
+        self.outcome_known.notify_waiters();
     }
 
     /// Applies backpressure to a body that is not being stored: waits until the slowest reader has caught up enough to buffer more bytes.
     /// Returns `false` if there are no readers.
     pub(crate) async fn wait_for_capacity(&self) -> bool {
         loop {
-            let taken = self.taken.notified();
+            let reader_progress = self.reader_progress.notified();
             {
                 let mut progress = self.progress.lock();
-                let Some(slowest) = progress.slowest_offset() else { return false };
-                while progress.recent.get(1).is_some_and(|(next, _)| *next <= slowest) {
-                    progress.recent.pop_front();
+                let Some(slowest_offset) = progress.slowest_offset() else { return false };
+                while progress
+                    .recent_chunks
+                    .get(1)
+                    .is_some_and(|(next_offset, _)| *next_offset <= slowest_offset)
+                {
+                    progress.recent_chunks.pop_front();
                 }
-                if !progress.must_wait_for(slowest) {
+                if !progress.must_wait_for(slowest_offset) {
                     return true;
                 }
             }
-            taken.await;
+            reader_progress.await;
         }
     }
 
-    /// Marks the body as complete. First passes `last` to the readers: the final chunk, if it was withheld until the digest was verified.
-    pub(crate) fn finish(&self, last: Option<Bytes>) {
-        if let Some(last) = last {
-            self.publish(last);
+    /// Marks the body as complete. First passes `last_chunk` to the readers: the final chunk, if it was withheld until the digest was verified.
+    pub(crate) fn finish(&self, last_chunk: Option<Bytes>) {
+        if let Some(last_chunk) = last_chunk {
+            self.publish(last_chunk);
         }
         self.end(End::Whole);
     }
@@ -247,16 +263,16 @@ impl Arrival {
         let mut progress = self.progress.lock();
         progress.end.get_or_insert(end);
         wake(progress);
-        self.settled.notify_waiters();
+        self.outcome_known.notify_waiters();
     }
 
     /// Marks the body as stored, and wakes the readers.
     pub(crate) fn mark_stored(&self) {
         let mut progress = self.progress.lock();
-        progress.stored = true;
+        progress.is_stored = true;
         progress.trim();
         wake(progress);
-        self.settled.notify_waiters();
+        self.outcome_known.notify_waiters();
     }
 }
 
@@ -277,7 +293,7 @@ impl KeptBytes {
 impl Drop for KeptBytes {
     fn drop(&mut self) {
         let mut progress = self.0.progress.lock();
-        progress.keepers -= 1;
+        progress.guard_count -= 1;
         progress.trim();
     }
 }
@@ -301,14 +317,14 @@ impl Publisher {
     }
 
     /// Sets the source from which lagging readers get bytes that are already in the store and no longer in memory.
-    pub fn read_along(&self, written: Option<Arc<dyn Written>>) {
-        self.0.progress.lock().written = written;
+    pub fn read_along(&self, partial_copy: Option<Arc<dyn Written>>) {
+        self.0.progress.lock().partial_copy = partial_copy;
     }
 
     /// Ends the transfer early. Readers get [`Next::Elsewhere`], which tells them to fetch the remaining bytes from another source.
-    /// `stored` says whether the store already has the body.
-    pub fn leave(&self, stored: bool) {
-        self.0.progress.lock().stored |= stored;
+    /// `is_stored` says whether the store already has the body.
+    pub fn leave(&self, is_stored: bool) {
+        self.0.progress.lock().is_stored |= is_stored;
         self.0.end(End::Left);
     }
 }
@@ -337,20 +353,20 @@ pub enum Next {
 pub struct Reader {
     arrival: Arc<Arrival>,
     id: u64,
-    at: u64,
+    offset: u64,
     end: Option<u64>,
     /// Whether [`Self::stay`] has allowed this reader to go on using the store's partial copy ([`Written`]). Normally, a lagging reader
     /// must switch to another source once storing has succeeded or failed.
-    stays: bool,
+    may_use_partial_copy: bool,
     /// The pending read from the store. The mutex is never locked. It only makes the reader `Sync`,
     /// which some types of HTTP bodies must be.
-    copying: Option<Mutex<Copying>>,
+    pending_read: Option<Mutex<Copying>>,
 }
 
 impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reader")
-            .field("at", &self.at)
+            .field("at", &self.offset)
             .field("end", &self.end)
             .finish_non_exhaustive()
     }
@@ -364,13 +380,13 @@ impl Reader {
 
     /// The offset in the body of the next byte to read.
     pub fn at(&self) -> u64 {
-        self.at
+        self.offset
     }
 
     /// Whether this reader's next bytes are no longer in memory, and it is known that the body will not be stored.
     pub fn is_too_late(&self) -> bool {
         let progress = self.arrival.progress.lock();
-        self.at < progress.start() && progress.outcome() == Some(false)
+        self.offset < progress.start() && progress.outcome() == Some(false)
     }
 
     /// Lets this reader continue even though it got [`Next::Elsewhere`]. Use this if the store has rejected or lost the finished body. If
@@ -380,17 +396,18 @@ impl Reader {
     /// The reader gets [`Next::Elsewhere`] again if it needs bytes that were never written.
     pub fn stay(&mut self) -> bool {
         let progress = self.arrival.progress.lock();
-        self.stays = progress.end.map_or(progress.unstored, |end| end == End::Whole);
-        self.stays
+        self.may_use_partial_copy =
+            progress.end.map_or(progress.has_store_failed, |end| end == End::Whole);
+        self.may_use_partial_copy
     }
 
     /// Whether the download is paused for a reader that is slower than this one. This happens only if the body is not being stored.
     pub fn is_held_back(&self) -> bool {
         let progress = self.arrival.progress.lock();
-        progress.unstored
+        progress.has_store_failed
             && progress
                 .slowest_offset()
-                .is_some_and(|at| at < self.at && progress.must_wait_for(at))
+                .is_some_and(|offset| offset < self.offset && progress.must_wait_for(offset))
     }
 
     /// Resumes the download without waiting for the slow readers that [hold it back](Self::is_held_back). A slow reader gets
@@ -400,51 +417,52 @@ impl Reader {
         let mut readers = std::mem::take(&mut progress.readers);
         for (id, reader) in &mut readers {
             reader.is_overtaken =
-                *id != self.id && (reader.is_overtaken || progress.must_wait_for(reader.at));
+                *id != self.id && (reader.is_overtaken || progress.must_wait_for(reader.offset));
         }
         progress.readers = readers;
         drop(progress);
-        self.arrival.taken.notify_one();
+        self.arrival.reader_progress.notify_one();
     }
 
     /// Polls for the next bytes of the body. The other variants of [`Next`] say why no more bytes follow.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
-        if self.end == Some(self.at) {
+        if self.end == Some(self.offset) {
             return Poll::Ready(Next::End);
         }
-        if let Some(copying) = &mut self.copying {
-            let copied = ready!(copying.get_mut().as_mut().poll(cx));
-            self.copying = None;
-            return Poll::Ready(copied.map_or(Next::Elsewhere, |piece| self.take(piece)));
+        if let Some(pending_read) = &mut self.pending_read {
+            let read_result = ready!(pending_read.get_mut().as_mut().poll(cx));
+            self.pending_read = None;
+            return Poll::Ready(read_result.map_or(Next::Elsewhere, |chunk| self.take(chunk)));
         }
         let arrival = self.arrival.clone();
         let mut progress = arrival.progress.lock();
-        let start = progress.start();
-        if self.at < start {
-            let may_copy = self.stays || progress.outcome().is_none();
-            let written = progress.written.clone().filter(|_| may_copy);
+        let buffer_start = progress.start();
+        if self.offset < buffer_start {
+            let may_copy = self.may_use_partial_copy || progress.outcome().is_none();
+            let partial_copy = progress.partial_copy.clone().filter(|_| may_copy);
             drop(progress);
-            let Some(written) = written else { return Poll::Ready(Next::Elsewhere) };
-            // Read no further than `start`, where the in-memory bytes begin. The store may already have the last chunk, which readers must
+            let Some(partial_copy) = partial_copy else { return Poll::Ready(Next::Elsewhere) };
+            // Read no further than `buffer_start`, where the in-memory bytes begin. The store may already have the last chunk, which readers must
             // not see until the digest is verified.
-            let max_len = usize::try_from(COPY_BYTES.min(start - self.at)).unwrap_or(usize::MAX);
-            self.copying = Some(Mutex::new(written.copy(self.at, max_len)));
+            let max_len =
+                usize::try_from(COPY_BYTES.min(buffer_start - self.offset)).unwrap_or(usize::MAX);
+            self.pending_read = Some(Mutex::new(partial_copy.copy(self.offset, max_len)));
             return self.poll_next(cx);
         }
-        let unstored = progress.unstored;
-        let piece = progress.piece_at(self.at);
+        let has_store_failed = progress.has_store_failed;
+        let chunk = progress.piece_at(self.offset);
         if let Some(reader) = progress.readers.get_mut(&self.id) {
-            reader.at = self.at;
+            reader.offset = self.offset;
             reader.is_overtaken = false;
-            reader.waker = piece.is_none().then(|| cx.waker().clone());
+            reader.waker = chunk.is_none().then(|| cx.waker().clone());
         }
-        if unstored {
-            arrival.taken.notify_one();
+        if has_store_failed {
+            arrival.reader_progress.notify_one();
         }
-        match (piece, progress.end) {
-            (Some(piece), _) => {
+        match (chunk, progress.end) {
+            (Some(chunk), _) => {
                 drop(progress);
-                Poll::Ready(self.take(piece))
+                Poll::Ready(self.take(chunk))
             }
             (None, Some(End::Whole)) => Poll::Ready(Next::End),
             (None, Some(End::Broken)) => Poll::Ready(Next::Broken),
@@ -453,18 +471,18 @@ impl Reader {
         }
     }
 
-    fn take(&mut self, mut piece: Bytes) -> Next {
+    fn take(&mut self, mut chunk: Bytes) -> Next {
         if let Some(end) = self.end {
-            piece.truncate(usize::try_from(end - self.at).unwrap_or(usize::MAX));
+            chunk.truncate(usize::try_from(end - self.offset).unwrap_or(usize::MAX));
         }
-        self.at += piece.len() as u64;
-        Next::Bytes(piece)
+        self.offset += chunk.len() as u64;
+        Next::Bytes(chunk)
     }
 }
 
 impl Drop for Reader {
     fn drop(&mut self) {
         self.arrival.progress.lock().readers.remove(&self.id);
-        self.arrival.taken.notify_one();
+        self.arrival.reader_progress.notify_one();
     }
 }

@@ -18,9 +18,9 @@ pub trait Upstream<C = Bytes>: Send {
     /// If `false`, the download continues after a store error, at the pace of the slowest reader.
     const HAS_DIGEST: bool;
 
-    /// Returns the next chunk, which starts at offset `at`, or `None` if the body is complete. If a
+    /// Returns the next chunk, which starts at offset `offset`, or `None` if the body is complete. If a
     /// connection breaks, the implementation should resume on another one.
-    fn next(&mut self, at: u64) -> impl Future<Output = Result<Option<C>, Self::Error>> + Send;
+    fn next(&mut self, offset: u64) -> impl Future<Output = Result<Option<C>, Self::Error>> + Send;
 
     /// Whether the upstream has verified the digest of the complete body. If not, the store must
     /// verify it.
@@ -63,11 +63,11 @@ pub async fn fill<C: Into<Bytes>, U: Upstream<C>, S: Sink<C>>(
     sink: S,
 ) -> Result<(), Unfilled<U::Error, S::Error>> {
     let arrival = publisher.arrival();
-    let mut storing = Ok(sink);
-    let mut withheld = None;
-    let mut received = 0;
-    while let Some(chunk) = upstream.next(received).await.map_err(Unfilled::Upstream)? {
-        if let Ok(sink) = &mut storing
+    let mut sink_or_error = Ok(sink);
+    let mut withheld_chunk = None;
+    let mut received_bytes = 0;
+    while let Some(chunk) = upstream.next(received_bytes).await.map_err(Unfilled::Upstream)? {
+        if let Ok(sink) = &mut sink_or_error
             && let Err(error) = sink.write(&chunk).await
         {
             if U::HAS_DIGEST {
@@ -76,29 +76,30 @@ pub async fn fill<C: Into<Bytes>, U: Upstream<C>, S: Sink<C>>(
             // Mark the body as unstored before publishing this chunk. Readers can no longer catch up from the store, so publishing must not
             // drop chunks that they still need.
             arrival.give_up_storing();
-            storing = Err(error);
+            sink_or_error = Err(error);
         }
         let chunk: Bytes = chunk.into();
-        received += chunk.len() as u64;
-        let certain = if U::HAS_DIGEST { withheld.replace(chunk) } else { Some(chunk) };
-        if let Some(chunk) = certain {
+        received_bytes += chunk.len() as u64;
+        let chunk_to_publish =
+            if U::HAS_DIGEST { withheld_chunk.replace(chunk) } else { Some(chunk) };
+        if let Some(chunk) = chunk_to_publish {
             arrival.publish(chunk);
         }
-        if storing.is_err() && !arrival.wait_for_capacity().await {
-            return storing.map(drop).map_err(Unfilled::Store);
+        if sink_or_error.is_err() && !arrival.wait_for_capacity().await {
+            return sink_or_error.map(drop).map_err(Unfilled::Store);
         }
     }
     let is_verified = upstream.is_verified();
     if is_verified {
-        arrival.finish(withheld.take());
+        arrival.finish(withheld_chunk.take());
     }
-    let stored = match storing {
+    let store_result = match sink_or_error {
         Ok(sink) => sink.finish().await,
         Err(error) => Err(error),
     };
-    match stored {
+    match store_result {
         Ok(()) => {
-            arrival.finish(withheld);
+            arrival.finish(withheld_chunk);
             arrival.mark_stored();
             Ok(())
         }

@@ -24,25 +24,25 @@ pub struct BackgroundHasher<S> {
     /// The hasher state. `None` while `job` owns it.
     state: Option<S>,
     job: Option<JoinHandle<io::Result<S>>>,
-    add: fn(&mut S, &[u8]),
+    update_fn: fn(&mut S, &[u8]),
     /// The chunks that wait to be hashed.
     batch: Vec<Bytes>,
     batch_bytes: usize,
     max_batch_bytes: usize,
-    len: usize,
+    total_bytes: usize,
 }
 
 impl<S: Send + 'static> BackgroundHasher<S> {
-    /// Creates a hasher from the initial `state`. The function `add` feeds bytes into that state.
-    pub fn new(state: S, add: fn(&mut S, &[u8])) -> Self {
+    /// Creates a hasher from the initial `state`. The function `update_fn` feeds bytes into that state.
+    pub fn new(state: S, update_fn: fn(&mut S, &[u8])) -> Self {
         Self {
             state: Some(state),
             job: None,
-            add,
+            update_fn,
             batch: Vec::new(),
             batch_bytes: 0,
             max_batch_bytes: BATCH_BYTES,
-            len: 0,
+            total_bytes: 0,
         }
     }
 
@@ -63,9 +63,9 @@ impl<S: Send + 'static> BackgroundHasher<S> {
     /// Adds a chunk without waiting, so that a cancellation cannot lose it. Call
     /// [`Self::make_room`] afterwards.
     pub fn push(&mut self, chunk: Bytes) {
-        self.len = self.len.saturating_add(chunk.len());
-        if let Some(state) = self.state.as_mut().filter(|_| self.len <= BATCH_BYTES) {
-            (self.add)(state, &chunk);
+        self.total_bytes = self.total_bytes.saturating_add(chunk.len());
+        if let Some(state) = self.state.as_mut().filter(|_| self.total_bytes <= BATCH_BYTES) {
+            (self.update_fn)(state, &chunk);
         } else {
             self.batch_bytes += chunk.len().max(MIN_CHUNK_BYTES);
             self.batch.push(chunk);
@@ -88,21 +88,21 @@ impl<S: Send + 'static> BackgroundHasher<S> {
 
     async fn spawn_batch(&mut self) -> io::Result<()> {
         let mut state = self.take_state().await?;
-        let add = self.add;
+        let update_fn = self.update_fn;
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         // Acquire the permit in a separate task. The caller's future may go unpolled while its client is slow, and would tie up the permit
         // for that time.
         self.job = Some(tokio::spawn(async move {
-            let core = HASH_PERMITS.acquire().await;
-            let hashing = spawn_blocking(move || {
-                let _core = core;
+            let permit = HASH_PERMITS.acquire().await;
+            let hash_task = spawn_blocking(move || {
+                let _permit = permit;
                 for chunk in batch {
-                    add(&mut state, &chunk);
+                    update_fn(&mut state, &chunk);
                 }
                 state
             });
-            Ok(hashing.await?)
+            Ok(hash_task.await?)
         }));
         Ok(())
     }
@@ -111,9 +111,9 @@ impl<S: Send + 'static> BackgroundHasher<S> {
         let Some(job) = &mut self.job else {
             return self.state.take().ok_or_else(|| io::ErrorKind::Interrupted.into());
         };
-        let ended = job.await;
+        let result = job.await;
         self.job = None;
-        ended?
+        result?
     }
 }
 
