@@ -84,10 +84,10 @@ impl KeepError {
         ))
     }
 
-    /// Prefixes a [`Self::NoRoom`] message with `done`, which says what succeeded despite the error. Returns other errors unchanged.
-    pub(crate) fn prefixed_with(self, done: &str) -> Self {
+    /// Prefixes a [`Self::NoRoom`] message with `prefix`, which says what succeeded despite the error. Returns other errors unchanged.
+    pub(crate) fn prefixed_with(self, prefix: &str) -> Self {
         match self {
-            Self::NoRoom(why) => Self::NoRoom(format!("{done}: {why}")),
+            Self::NoRoom(reason) => Self::NoRoom(format!("{prefix}: {reason}")),
             other => other,
         }
     }

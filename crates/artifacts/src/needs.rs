@@ -19,7 +19,7 @@ pub(crate) struct ModelDependency {
     /// The needed repository, with its revision. `None` if the reference is not a valid repository name, such as a local path.
     pub(crate) name: Option<ArtifactName>,
     /// A message that says which model has this dependency, and what for.
-    pub(crate) text: String,
+    pub(crate) message: String,
 }
 
 /// The fields of a PEFT or transformers configuration file that can name other repositories. They accept any JSON type, because other
@@ -43,8 +43,8 @@ struct Module {
 impl ModelDependency {
     /// Formats the warning for a dependency that the command does not include. `advice` tells the user how to include it.
     pub(crate) fn warning(&self, advice: &str) -> String {
-        let for_path = "that is no repository, so carry it yourself or correct that file";
-        format!("{}; {}", self.text, if self.name.is_some() { advice } else { for_path })
+        let path_advice = "that is no repository, so carry it yourself or correct that file";
+        format!("{}; {}", self.message, if self.name.is_some() { advice } else { path_advice })
     }
 }
 
@@ -81,14 +81,14 @@ impl<'a> ModelNeeds<'a> {
             let modules: Vec<Module> = serde_json::from_str(&json).unwrap_or_default();
             return self.add_code(file, modules.iter().map(|module| &*module.class).collect());
         }
-        let found: Configuration = serde_json::from_str(&json).unwrap_or_default();
+        let config: Configuration = serde_json::from_str(&json).unwrap_or_default();
         if is_adapter_config(file)
-            && let Some(base) = non_empty_str(&found.base_model_name_or_path)
+            && let Some(base) = non_empty_str(&config.base_model_name_or_path)
         {
-            self.add(file, base, non_empty_str(&found.revision), "as its base");
+            self.add(file, base, non_empty_str(&config.revision), "as its base");
         }
-        self.add_code(file, strings_in(&found.auto_map));
-        self.add_code(file, strings_in(&found.custom_pipelines));
+        self.add_code(file, strings_in(&config.auto_map));
+        self.add_code(file, strings_in(&config.custom_pipelines));
     }
 
     pub(crate) fn finish(self) -> Vec<ModelDependency> {
@@ -111,20 +111,24 @@ impl<'a> ModelNeeds<'a> {
             return;
         }
         let kind = self.model.kind.about().name;
-        let typed = format!("{kind}:{repository}@{}", revision.unwrap_or(HubRequest::MAIN));
-        let name = typed.parse::<ArtifactName>().ok().filter(|name| name.repository == repository);
-        let reference =
-            if name.is_some() { typed } else { repository.chars().take(MAX_SHOWN_CHARS).collect() };
-        let text = format!("{} needs {reference} {purpose}, as {file} says", self.model);
-        self.by_reference.entry(reference).or_insert(ModelDependency { name, text });
+        let full_name = format!("{kind}:{repository}@{}", revision.unwrap_or(HubRequest::MAIN));
+        let name =
+            full_name.parse::<ArtifactName>().ok().filter(|name| name.repository == repository);
+        let reference = if name.is_some() {
+            full_name
+        } else {
+            repository.chars().take(MAX_SHOWN_CHARS).collect()
+        };
+        let message = format!("{} needs {reference} {purpose}, as {file} says", self.model);
+        self.by_reference.entry(reference).or_insert(ModelDependency { name, message });
     }
 }
 
 /// The warning for a configuration that could not be read.
 pub(crate) fn unreadable_warning(model: &ArtifactName, file: &str) -> String {
-    let limit = MAX_CONFIGURATION_BYTES >> 20;
+    let limit_mib = MAX_CONFIGURATION_BYTES >> 20;
     format!(
-        "{model} may need other repositories, because {file} is unreadable or longer than {limit} MiB; look into that file"
+        "{model} may need other repositories, because {file} is unreadable or longer than {limit_mib} MiB; look into that file"
     )
 }
 

@@ -31,8 +31,8 @@ pub struct KeepStorage {
 }
 
 impl KeepStorage {
-    pub(crate) async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
-        self.watch.limit(self.timeout, || self.disks.purge(what)).await
+    pub(crate) async fn purge(&self, purge: Purge) -> Result<Purged, CacheError> {
+        self.watch.limit(self.timeout, || self.disks.purge(purge)).await
     }
 
     pub(crate) async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
@@ -53,15 +53,15 @@ impl KeepStorage {
         })
     }
 
-    /// Returns up to `at_most` keys that start with `prefix` and sort after `after`, in order. Waits if the key index is being rebuilt
+    /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order. Waits if the key index is being rebuilt
     /// after a crash.
     pub(crate) async fn sorted_keys(
         &self,
         prefix: &str,
         after: Option<&str>,
-        at_most: usize,
+        limit: usize,
     ) -> Result<Vec<String>, CacheError> {
-        let list = || self.disks.sorted_keys(prefix, after, at_most).map(Ok);
+        let list = || self.disks.sorted_keys(prefix, after, limit).map(Ok);
         let deadline = Instant::now() + KEY_REBUILD_TIMEOUT;
         while Instant::now() < deadline {
             match self.watch.limit(self.timeout, list).await? {
@@ -73,8 +73,8 @@ impl KeepStorage {
     }
 
     /// Opens a replica's object in order to verify it. Returns `None` if it is missing, or after logging why it cannot be read.
-    pub(crate) async fn open_to_verify(&self, wanted: &ReplicaObject) -> Option<ReplicaStream> {
-        self.responses.send_replica(wanted, 0).await.unwrap_or_else(|error| {
+    pub(crate) async fn open_to_verify(&self, object: &ReplicaObject) -> Option<ReplicaStream> {
+        self.responses.send_replica(object, 0).await.unwrap_or_else(|error| {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(error, "a kept file cannot be read to verify it; check the disk");
             None

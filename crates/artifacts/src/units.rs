@@ -4,12 +4,12 @@
 pub fn human_bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut unit = "B";
-    for next in ["KiB", "MiB", "GiB", "TiB", "PiB"] {
+    for next_unit in ["KiB", "MiB", "GiB", "TiB", "PiB"] {
         if value < 1024.0 {
             break;
         }
         value /= 1024.0;
-        unit = next;
+        unit = next_unit;
     }
     let decimals = match value {
         _ if unit == "B" || value >= 100.0 => 0,

@@ -57,16 +57,16 @@ impl ArtifactReader {
     /// Builds the records that describe a stored version. For an image, these are the same records that importing the image would produce.
     pub(crate) async fn build_records(
         &mut self,
-        stored: &Artifact,
+        artifact: &Artifact,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
-        let (site, record) = self.begin_record(stored)?;
+        let (site, record) = self.begin_record(artifact)?;
         match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {
-                self.describe(&site, record, stored, false).await
+                self.describe(&site, record, artifact, false).await
             }
             ArtifactShape::Image => {
                 let mut layout = LayoutWriter::default();
-                self.add_image(&site, &record, stored, &mut layout).await?;
+                self.add_image(&site, &record, artifact, &mut layout).await?;
                 Ok(layout.finish()?.artifacts)
             }
         }
@@ -76,95 +76,97 @@ impl ArtifactReader {
     pub(super) async fn add_to(
         &mut self,
         layout: &mut LayoutWriter,
-        stored: &Artifact,
+        artifact: &Artifact,
     ) -> Result<(), TransferError> {
-        let (site, mut record) = self.begin_record(stored)?;
-        record.tags.extend(stored.fallback_for.iter().cloned());
-        record.locks.clone_from(&stored.locks);
-        record.add_aliases(stored.aliases.iter().cloned());
+        let (site, mut record) = self.begin_record(artifact)?;
+        record.tags.extend(artifact.fallback_for.iter().cloned());
+        record.locks.clone_from(&artifact.locks);
+        record.add_aliases(artifact.aliases.iter().cloned());
         let records = match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {
-                self.describe(&site, record, stored, true).await?
+                self.describe(&site, record, artifact, true).await?
             }
-            ArtifactShape::Image => return self.add_image(&site, &record, stored, layout).await,
+            ArtifactShape::Image => return self.add_image(&site, &record, artifact, layout).await,
         };
         for mut record in records {
-            record.mirror.take_if(|path| path == stored.name.kind.about().path);
+            record.mirror.take_if(|path| path == artifact.name.kind.about().path);
             layout.add_artifact(record)?;
         }
         Ok(())
     }
 
-    /// Reads a stored file into memory. Fails if the file is unreadable or longer than `limit`.
+    /// Reads a stored file into memory. Fails if the file is unreadable or longer than `max_bytes`.
     pub(crate) async fn read_file(
         &self,
-        stored: &Artifact,
+        artifact: &Artifact,
         file: &ArtifactFile,
-        limit: u64,
+        max_bytes: u64,
     ) -> Result<Vec<u8>, TransferError> {
-        let (site, _) = self.begin_record(stored)?;
+        let (site, _) = self.begin_record(artifact)?;
         let source = SourceFile::from_file(file);
-        let found = self.open(&site, &source).await?;
-        collect(Some(found), limit).await.ok_or_else(|| unreadable_error(&source))
+        let body = self.open(&site, &source).await?;
+        collect(Some(body), max_bytes).await.ok_or_else(|| unreadable_error(&source))
     }
 
     /// Finds the mirror of a stored version, and creates the version's record with an empty file list.
     fn begin_record(
         &self,
-        stored: &Artifact,
+        artifact: &Artifact,
     ) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
-        let about = stored.name.kind.about();
-        let path = &stored.route.settings.path;
-        let kind = RecordKind::of(about.name).ok_or(TransferError::NoMirror(about.name))?;
-        let named = BundleOperator {
-            route: Some(stored.route.name().to_string()),
+        let preset_info = artifact.name.kind.about();
+        let path = &artifact.route.settings.path;
+        let kind =
+            RecordKind::of(preset_info.name).ok_or(TransferError::NoMirror(preset_info.name))?;
+        let route_operator = BundleOperator {
+            route: Some(artifact.route.name().to_string()),
             ..self.operator.clone()
         };
-        let main = self.proxy.site(&self.operator, kind, Some(about.path));
+        let main_site = self.proxy.site(&self.operator, kind, Some(preset_info.path));
         let record = ArtifactRecord {
-            tags: stored.pointers.iter().cloned().collect(),
+            tags: artifact.pointers.iter().cloned().collect(),
             mirror: Some(path.clone()),
-            is_own: stored.is_own_model(),
-            is_extra: main.is_ok_and(|main| main.route().settings.path != *path),
+            is_own: artifact.is_own_model(),
+            is_extra: main_site.is_ok_and(|main_site| main_site.route().settings.path != *path),
             ..ArtifactRecord::new(
                 kind,
-                stored.name.repository.clone(),
-                stored.revision.clone().unwrap_or_default(),
+                artifact.name.repository.clone(),
+                artifact.revision.clone().unwrap_or_default(),
             )
         };
-        Ok((Arc::new(self.proxy.site(&named, kind, None)?), record))
+        Ok((Arc::new(self.proxy.site(&route_operator, kind, None)?), record))
     }
 
-    /// Builds the records (file lists and metadata) of a model or package. With `has_blobs`, also registers each stored file as a bundle
+    /// Builds the records (file lists and metadata) of a model or package. With `include_blobs`, also registers each stored file as a bundle
     /// blob, and computes its SHA-256 if necessary.
     async fn describe(
         &mut self,
         site: &Arc<MirrorSite>,
         record: ArtifactRecord,
-        stored: &Artifact,
-        has_blobs: bool,
+        artifact: &Artifact,
+        include_blobs: bool,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
         let rules = record.kind.rules();
         let is_package = record.kind.shape() == ArtifactShape::Package;
         let mut files = Vec::new();
         // A package's record lists only stored files. A model's record also lists missing files.
-        for file in stored.files.iter().filter(|file| file.missing.is_none() || !is_package) {
+        for file in artifact.files.iter().filter(|file| file.missing.is_none() || !is_package) {
             let algorithm = rules.algorithm(file.digest.as_ref().map(Digest::algorithm));
-            let stated = file.digest.clone().filter(|digest| digest.algorithm() == algorithm);
-            let described = match file.len.zip(stated) {
-                Some((len, digest)) if file.missing.is_some() || !has_blobs => RecordedFile {
+            let origin_digest =
+                file.digest.clone().filter(|digest| digest.algorithm() == algorithm);
+            let recorded_file = match file.len.zip(origin_digest) {
+                Some((len, digest)) if file.missing.is_some() || !include_blobs => RecordedFile {
                     is_omitted: file.missing == Some(MissingReason::NotChosen),
                     ..RecordedFile::new(file.name.clone(), len, digest)
                 },
                 _ => self.add_file(site, file, algorithm).await?,
             };
-            files.push((file.path.clone(), described));
+            files.push((file.path.clone(), recorded_file));
         }
-        let pages = self.read_pages(site, stored).await?;
-        let earlier = stored.records.clone();
+        let pages = self.read_pages(site, artifact).await?;
+        let earlier_records = artifact.records.clone();
         spawn_blocking(move || {
             let pages = choose_pages(&record, &files, pages);
-            rules.describe(record, files, &pages, &earlier)
+            rules.describe(record, files, &pages, &earlier_records)
         })
         .await
         .map_err(|_| TransferError::Interrupted)
@@ -174,58 +176,63 @@ impl ArtifactReader {
     async fn read_pages(
         &self,
         site: &MirrorSite,
-        stored: &Artifact,
+        artifact: &Artifact,
     ) -> Result<Vec<StoredPage>, TransferError> {
         let paths: BTreeSet<_> =
-            stored.documents.iter().map(|document| document.path.clone()).collect();
+            artifact.documents.iter().map(|document| document.path.clone()).collect();
         let mut pages = Vec::new();
-        let mut left = MAX_PAGE_BYTES;
+        let mut remaining_bytes = MAX_PAGE_BYTES;
         for path in paths {
             let request = site.request(&path, &ResponseForm::Any)?;
             for skip in 0..MAX_PAGES {
-                let found = match self
+                let body = match self
                     .holders
                     .ask(&request, HolderCall::ReadAny { file: None, skip })
                     .await
                 {
                     // Ignore the error for a model. The member that stores the page may be unreachable, and clients can download a model
                     // without its metadata pages.
-                    Err(_) if stored.name.kind.is_hub() => None,
-                    found => found?,
+                    Err(_) if artifact.name.kind.is_hub() => None,
+                    body => body?,
                 };
-                if found.is_none() {
+                if body.is_none() {
                     break;
                 }
-                let page = collect(found, left).await.unwrap_or_default();
-                left -= page.len() as u64;
+                let page = collect(body, remaining_bytes).await.unwrap_or_default();
+                remaining_bytes -= page.len() as u64;
                 pages.push(StoredPage { path: path.clone(), bytes: page, is_anonymous: false });
             }
         }
         if pages.len() > 1 {
-            self.mark_anonymous(site, &mut pages, left).await;
+            self.mark_anonymous(site, &mut pages, remaining_bytes).await;
         }
         Ok(pages)
     }
 
     /// Sets `is_anonymous` on each metadata page that is available without credentials. If the cache has a public variant of a page that is
-    /// missing from `pages`, appends that variant. At most `left` bytes are appended.
+    /// missing from `pages`, appends that variant. At most `remaining_bytes` bytes are appended.
     ///
     /// A cache key does not reveal which credentials fetched the page, so each page is looked up again without credentials.
-    async fn mark_anonymous(&self, site: &MirrorSite, pages: &mut Vec<StoredPage>, mut left: u64) {
-        let places: BTreeSet<_> = pages
+    async fn mark_anonymous(
+        &self,
+        site: &MirrorSite,
+        pages: &mut Vec<StoredPage>,
+        mut remaining_bytes: u64,
+    ) {
+        let locations: BTreeSet<_> = pages
             .iter()
             .map(|page| (page.path.clone(), page.first_tarball().map(str::to_owned)))
             .collect();
-        for (path, link) in places {
+        for (path, link) in locations {
             for request in site.anonymous_requests(&path, link.as_deref()) {
-                let found = self.holders.ask(&request, HolderCall::Read).await.ok().flatten();
-                let Some(bytes) = collect(found, MAX_PAGE_BYTES).await else { continue };
-                if let Some(same) =
+                let body = self.holders.ask(&request, HolderCall::Read).await.ok().flatten();
+                let Some(bytes) = collect(body, MAX_PAGE_BYTES).await else { continue };
+                if let Some(matching_page) =
                     pages.iter_mut().find(|page| page.path == path && page.bytes == bytes)
                 {
-                    same.is_anonymous = true;
-                } else if let Some(rest) = left.checked_sub(bytes.len() as u64) {
-                    left = rest;
+                    matching_page.is_anonymous = true;
+                } else if let Some(rest) = remaining_bytes.checked_sub(bytes.len() as u64) {
+                    remaining_bytes = rest;
                     pages.push(StoredPage { path: path.clone(), bytes, is_anonymous: true });
                 }
             }
@@ -239,14 +246,13 @@ impl ArtifactReader {
         algorithm: Algorithm,
     ) -> Result<RecordedFile, TransferError> {
         let source = SourceFile::from_file(file);
-        let stated = file.digest.as_ref().map(Digest::algorithm);
+        let origin_algorithm = file.digest.as_ref().map(Digest::algorithm);
         let (len, mut body) = self.open(site, &source).await?;
-        let known = source
-            .digest
-            .clone()
-            .filter(|_| stated == Some(Algorithm::Sha256) && stated == Some(algorithm));
-        let (sha256, digest) = if let Some(known) = known {
-            (known.clone(), known)
+        let known_sha256 = source.digest.clone().filter(|_| {
+            origin_algorithm == Some(Algorithm::Sha256) && origin_algorithm == Some(algorithm)
+        });
+        let (sha256, digest) = if let Some(known_sha256) = known_sha256 {
+            (known_sha256.clone(), known_sha256)
         } else {
             let digests = [Algorithm::Sha256, algorithm].into_iter().map(Digest::zero);
             let mut hasher = BodyHasher::new(&digests.collect::<Vec<_>>(), len);
@@ -254,11 +260,11 @@ impl ArtifactReader {
                 hasher.update(bytes).await?;
             }
             let hashers = hasher.finish().await.unwrap_or_default();
-            let [sha256, hashed] = &hashers[..] else { return Err(unreadable_error(&source)) };
-            if stated == Some(algorithm) && source.digest != Some(hashed.actual()) {
+            let [sha256, file_hasher] = &hashers[..] else { return Err(unreadable_error(&source)) };
+            if origin_algorithm == Some(algorithm) && source.digest != Some(file_hasher.actual()) {
                 return Err(unreadable_error(&source));
             }
-            (sha256.actual(), hashed.actual())
+            (sha256.actual(), file_hasher.actual())
         };
         self.blobs.insert(sha256.hex(), (site.clone(), source));
         Ok(RecordedFile {
@@ -272,18 +278,18 @@ impl ArtifactReader {
         &mut self,
         site: &Arc<MirrorSite>,
         image: &ArtifactRecord,
-        stored: &Artifact,
+        artifact: &Artifact,
         layout: &mut LayoutWriter,
     ) -> Result<(), TransferError> {
         let mut left_out = LeftOut::default();
-        let mut known = BTreeSet::new();
+        let mut seen_blobs = BTreeSet::new();
         let mut manifests = BTreeMap::new();
-        for file in &stored.files {
+        for file in &artifact.files {
             let digest = file
                 .digest
                 .as_ref()
                 .ok_or_else(|| BundleError::Name("a digest", file.name.clone()))?;
-            known.insert(digest.hex());
+            seen_blobs.insert(digest.hex());
             if file.missing.is_some() {
                 left_out.absent.push(digest.to_string());
             } else {
@@ -291,19 +297,19 @@ impl ArtifactReader {
                 self.blobs.insert(digest.hex(), (site.clone(), SourceFile::from_file(file)));
             }
         }
-        for document in &stored.documents {
+        for document in &artifact.documents {
             let digest = document.digest.clone();
             let source = SourceFile { path: document.path.clone(), len: None, digest, key: None };
-            let found = self.open(site, &source).await?;
-            let bytes = collect(Some(found), MAX_DOCUMENT_BYTES)
+            let body = self.open(site, &source).await?;
+            let bytes = collect(Some(body), MAX_DOCUMENT_BYTES)
                 .await
                 .ok_or_else(|| unreadable_error(&source))?;
             let hex =
                 source.digest.as_ref().map_or_else(|| BundleBlob::of(&bytes).hex, Digest::hex);
             let parts = ImageParts::read(&hex, &bytes)?;
-            let of_other_platforms =
-                parts.blobs.into_iter().filter(|blob| known.insert(blob.hex.clone()));
-            left_out.omitted.extend(of_other_platforms.map(|blob| blob.digest_text()));
+            let other_platform_blobs =
+                parts.blobs.into_iter().filter(|blob| seen_blobs.insert(blob.hex.clone()));
+            left_out.omitted.extend(other_platform_blobs.map(|blob| blob.digest_text()));
             let blob = layout.add_document_as(hex, bytes);
             manifests.insert(blob.digest_text(), (parts.media_type, blob));
         }
@@ -312,7 +318,7 @@ impl ArtifactReader {
         let mut roots: Vec<_> = image.tags.iter().map(|tag| (Some(tag), &image.version)).collect();
         roots.extend(roots.is_empty().then_some((None, &image.version)));
         roots.extend(
-            stored
+            artifact
                 .attachments
                 .iter()
                 .filter(|attachment| attachment.is_complete)
@@ -333,18 +339,19 @@ impl ArtifactReader {
         site: &MirrorSite,
         file: &SourceFile,
     ) -> Result<FoundBody, TransferError> {
-        let as_blob = file.digest.clone().filter(|digest| digest.algorithm() == Algorithm::Sha256);
-        let as_blob =
-            as_blob.map(|digest| ResponseForm::Bytes(digest, file.len.unwrap_or_default()));
-        for form in as_blob.into_iter().chain([ResponseForm::Any]) {
-            let wanted = WantedFile {
+        let blob_form =
+            file.digest.clone().filter(|digest| digest.algorithm() == Algorithm::Sha256);
+        let blob_form =
+            blob_form.map(|digest| ResponseForm::Bytes(digest, file.len.unwrap_or_default()));
+        for form in blob_form.into_iter().chain([ResponseForm::Any]) {
+            let wanted_file = WantedFile {
                 digest: file.digest.as_ref().map(ToString::to_string),
                 len: file.len,
                 seen_at: file.key.clone(),
             };
-            let call = HolderCall::ReadAny { file: Some(wanted), skip: 0 };
-            if let Some(found) = self.holders.ask(&site.request(&file.path, &form)?, call).await? {
-                return Ok(found);
+            let call = HolderCall::ReadAny { file: Some(wanted_file), skip: 0 };
+            if let Some(body) = self.holders.ask(&site.request(&file.path, &form)?, call).await? {
+                return Ok(body);
             }
         }
         Err(unreadable_error(file))

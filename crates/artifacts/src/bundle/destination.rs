@@ -70,12 +70,12 @@ pub(super) async fn place_bodies(
         Err(error) if error.status() == StatusCode::INSUFFICIENT_STORAGE => {}
         outcome => return outcome,
     }
-    let mut unkept = Vec::new();
+    let mut unkept_files = Vec::new();
     for body in bodies {
         let request = body.request()?;
         if !is_kept(keeps, &request) {
             let key = MirrorSite::stem_of(&request).into();
-            unkept.push(File {
+            unkept_files.push(File {
                 key,
                 bytes: body.len().saturating_add(OVERHEAD_BYTES),
                 ..File::default()
@@ -83,23 +83,24 @@ pub(super) async fn place_bodies(
         }
         tokio::task::consume_budget().await;
     }
-    holders.placement = keeps.import_placement(unkept).await;
+    holders.placement = keeps.import_placement(unkept_files).await;
     check_room(holders, keeps, bodies, 1).await
 }
 
-/// Checks that each member has room for the bytes assigned to it, multiplied by `times`.
+/// Checks that each member has room for the bytes assigned to it, multiplied by `headroom_factor`.
 async fn check_room(
     holders: &ResponseHolders,
     keeps: &Keeps,
     bodies: &[&ImportDestination],
-    times: u64,
+    headroom_factor: u64,
 ) -> Result<(), TransferError> {
     // Sum up the bytes for each member. Also track the member's longest body, because that body's route may limit the object length.
     let mut totals = BTreeMap::new();
     for body in bodies {
         let request = body.request()?;
         for (holder, share) in holders.shares(&request, body.len()) {
-            let (total, longest) = totals.entry(holder).or_insert((FileShare::default(), body));
+            let (total, longest_body) =
+                totals.entry(holder).or_insert((FileShare::default(), body));
             // Do not count a kept file, because its space is already reserved.
             if !is_kept(keeps, &request) {
                 total.bytes =
@@ -107,17 +108,17 @@ async fn check_room(
             }
             if share.object_len > total.object_len {
                 total.object_len = share.object_len;
-                *longest = body;
+                *longest_body = body;
             }
         }
         tokio::task::consume_budget().await;
     }
-    for (holder, (total, longest)) in totals {
+    for (holder, (total, longest_body)) in totals {
         let call = HolderCall::Room {
-            bytes: total.bytes.saturating_mul(times),
+            bytes: total.bytes.saturating_mul(headroom_factor),
             longest: total.object_len,
         };
-        holders.send(holder, &longest.request()?, &call, None).await?;
+        holders.send(holder, &longest_body.request()?, &call, None).await?;
     }
     Ok(())
 }

@@ -20,26 +20,26 @@ use crate::inventory::Artifact;
 /// A bundle that is ready to be written.
 pub struct BundleExport {
     contents: BundleContents,
-    sources: ArtifactReader,
+    reader: ArtifactReader,
 }
 
 /// Prepares a bundle: reads the metadata of `artifacts`, and hashes the files whose origin provides no SHA-256. The bundle omits the
-/// contents of the files in `since`.
+/// contents of the files in `earlier_files`.
 pub(crate) async fn prepare(
     proxy: &Arc<Proxy>,
     operator: &BundleOperator,
     artifacts: Vec<Artifact>,
-    since: BTreeSet<EarlierFile>,
+    earlier_files: BTreeSet<EarlierFile>,
 ) -> Result<BundleExport, TransferError> {
-    let mut sources = ArtifactReader::new(proxy, operator);
+    let mut reader = ArtifactReader::new(proxy, operator);
     let mut layout = LayoutWriter::default();
     for artifact in artifacts {
-        sources.add_to(&mut layout, &artifact).await?;
+        reader.add_to(&mut layout, &artifact).await?;
     }
-    let contents = spawn_blocking(|| layout.finish_since(since))
+    let contents = spawn_blocking(|| layout.finish_since(earlier_files))
         .await
         .map_err(|_| TransferError::Interrupted)??;
-    Ok(BundleExport { contents, sources })
+    Ok(BundleExport { contents, reader })
 }
 
 impl std::fmt::Debug for BundleExport {
@@ -64,37 +64,40 @@ impl BundleExport {
         &self.contents.artifacts
     }
 
-    /// Streams the bundle to `to`. On an error the end-of-archive marker is not sent, so an import rejects the truncated bundle.
+    /// Streams the bundle to `sender`. On an error the end-of-archive marker is not sent, so an import rejects the truncated bundle.
     #[inline(never)]
-    pub fn write(self, to: mpsc::Sender<Bytes>) -> BoxFuture<'static, Result<(), TransferError>> {
+    pub fn write(
+        self,
+        sender: mpsc::Sender<Bytes>,
+    ) -> BoxFuture<'static, Result<(), TransferError>> {
         Box::pin(async move {
-            let Self { contents, sources } = self;
-            send(&to, contents.head().into()).await?;
+            let Self { contents, reader } = self;
+            send(&sender, contents.head().into()).await?;
             for blob in &contents.blobs {
                 let name = EntryName::Blob(blob.hex.clone());
-                let found = sources.blobs.get(&blob.hex);
+                let source = reader.blobs.get(&blob.hex);
                 let (site, file) =
-                    found.ok_or_else(|| TransferError::Unreadable(name.to_string()))?;
-                let (_, mut body) = sources.open(site, file).await?;
-                send(&to, name.header(blob.len).into()).await?;
+                    source.ok_or_else(|| TransferError::Unreadable(name.to_string()))?;
+                let (_, mut body) = reader.open(site, file).await?;
+                send(&sender, name.header(blob.len).into()).await?;
                 let digests = Vec::from_iter(blob.digest());
                 let mut hasher = BodyHasher::new(&digests, blob.len);
                 while let Some(bytes) = body.try_next().await? {
                     hasher.update(bytes.clone()).await?;
-                    send(&to, bytes).await?;
+                    send(&sender, bytes).await?;
                 }
                 hasher.verify(&file.path).await.map_err(|_| unreadable_error(file))?;
-                send(&to, Bytes::from_static(padding(blob.len))).await?;
+                send(&sender, Bytes::from_static(padding(blob.len))).await?;
             }
-            send(&to, Bytes::from_static(END_OF_ARCHIVE)).await
+            send(&sender, Bytes::from_static(END_OF_ARCHIVE)).await
         })
     }
 }
 
-async fn send(to: &mpsc::Sender<Bytes>, bytes: Bytes) -> Result<(), TransferError> {
+async fn send(sender: &mpsc::Sender<Bytes>, bytes: Bytes) -> Result<(), TransferError> {
     if bytes.is_empty() {
         Ok(())
     } else {
-        to.send(bytes).await.map_err(|_| TransferError::Interrupted)
+        sender.send(bytes).await.map_err(|_| TransferError::Interrupted)
     }
 }

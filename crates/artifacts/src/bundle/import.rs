@@ -97,7 +97,7 @@ pub(crate) struct OpenBundle<'a> {
     pub(crate) digest: String,
     /// Versions and lock file holds repeated from earlier bundles. If one is removed meanwhile, the import must not restore it.
     pub(crate) preconditions: Vec<Precondition>,
-    skipped: BTreeSet<String>,
+    skipped_versions: BTreeSet<String>,
     import: Import,
     mode: ImportMode,
     input: BundleInput<'a>,
@@ -105,16 +105,16 @@ pub(crate) struct OpenBundle<'a> {
     reader: Option<(BundleReader, BundleStep)>,
     documents: Vec<(String, Vec<u8>)>,
     /// The files that an incremental bundle omits, each with the location of a stored copy.
-    reused: Vec<(ReusedBlob, ReuseSource)>,
+    reused_blobs: Vec<(ReusedBlob, ReuseSource)>,
 }
 
 /// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
 type Unfinished = Mutex<Option<String>>;
 
-/// The incoming bytes of a bundle. `held` buffers the unconsumed rest of the last chunk.
+/// The incoming bytes of a bundle. `buffer` buffers the unconsumed rest of the last chunk.
 struct BundleInput<'a> {
     stream: TransferStream<'a>,
-    held: Bytes,
+    buffer: Bytes,
 }
 
 impl<'a> OpenBundle<'a> {
@@ -128,11 +128,11 @@ impl<'a> OpenBundle<'a> {
         skips_missing: bool,
         stream: TransferStream<'a>,
     ) -> Result<Self, TransferError> {
-        let mut input = BundleInput { stream, held: Bytes::new() };
+        let mut input = BundleInput { stream, buffer: Bytes::new() };
         let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
         let contents = reader.take_contents().ok_or(BundleError::Cut)?;
         let digest = contents.digest();
-        let BundleContents { artifacts, documents, reused, .. } = contents;
+        let BundleContents { artifacts, documents, reused: reused_blobs, .. } = contents;
         let mut import = Import {
             holders: proxy.holders(),
             keeps: keeps.clone(),
@@ -144,45 +144,48 @@ impl<'a> OpenBundle<'a> {
         let mut artifacts = find_sites(proxy, operator, artifacts)?;
         import.note_known_keys(&artifacts, mode).await;
         let sources =
-            Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
-        let (skipped, preconditions) = if reused.is_empty() || mode == ImportMode::Blobs {
+            Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused_blobs))
+                .await?;
+        let (skipped_versions, preconditions) = if reused_blobs.is_empty()
+            || mode == ImportMode::Blobs
+        {
             (BTreeSet::new(), Vec::new())
         } else {
             let ledger = keeps.ledger.read();
-            skip_removed(&ledger, &digest, &mut artifacts, &reused, &sources, skips_missing)
+            skip_removed(&ledger, &digest, &mut artifacts, &reused_blobs, &sources, skips_missing)
         };
-        let reused = needed_sources(&artifacts, reused, sources)?;
+        let reused_blobs = needed_sources(&artifacts, reused_blobs, sources)?;
         Ok(Self {
             artifacts,
             digest,
             preconditions,
-            skipped,
+            skipped_versions,
             import,
             mode,
             input,
             reader: Some((reader, step)),
             documents: documents.into_iter().collect(),
-            reused,
+            reused_blobs,
         })
     }
 
     /// Stores the bundle's files. Returns once they would survive a crash of the process.
     pub(crate) async fn store(
         &mut self,
-        unfinished: &Unfinished,
+        unfinished_key: &Unfinished,
     ) -> Result<ImportReport, TransferError> {
-        let Self { artifacts, import, mode, input, reused, .. } = self;
+        let Self { artifacts, import, mode, input, reused_blobs: reused, .. } = self;
         let bytes = import.plan(artifacts, *mode).await?;
         // Copy the reused files first, because storing the new files could evict the cached copies.
         for (blob, source) in &*reused {
-            Box::pin(import.reuse(blob, source, unfinished)).await?;
+            Box::pin(import.reuse(blob, source, unfinished_key)).await?;
         }
         for (hex, document) in self.documents.drain(..) {
             let blob = BundleBlob { hex, len: document.len() as u64 };
-            import.store_blob(&blob, stream_from_bytes(document.into()).1, unfinished).await?;
+            import.store_blob(&blob, stream_from_bytes(document.into()).1, unfinished_key).await?;
         }
         while let Some((reader, BundleStep::Blob(blob))) = self.reader.take() {
-            import.store_blob(&blob, input.next_bytes(blob.len), unfinished).await?;
+            import.store_blob(&blob, input.next_bytes(blob.len), unfinished_key).await?;
             self.reader = Some(input.advance(reader).await?);
         }
         let mut destinations: Vec<_> = import.bodies.values().flatten().cloned().collect();
@@ -192,7 +195,7 @@ impl<'a> OpenBundle<'a> {
             bytes,
             reused_files: reused.len(),
             reused_bytes: reused.iter().map(|(reused, _)| reused.blob.len).sum(),
-            skipped: std::mem::take(&mut self.skipped),
+            skipped: std::mem::take(&mut self.skipped_versions),
         };
         import.confirm_stored(&destinations).await?;
         if *mode == ImportMode::Artifacts {
@@ -200,8 +203,8 @@ impl<'a> OpenBundle<'a> {
             import.confirm_stored(&destinations).await?;
             for (site, record) in artifacts {
                 report.artifacts.push(ImportedArtifact::of(record));
-                if let Some(known) = image_name(site, record) {
-                    record.repository = known;
+                if let Some(canonical_name) = image_name(site, record) {
+                    record.repository = canonical_name;
                 }
             }
         }
@@ -216,7 +219,7 @@ fn find_sites(
     records: Vec<ArtifactRecord>,
 ) -> Result<Vec<SitedRecord>, TransferError> {
     let mut sites = BTreeMap::new();
-    let sited = records.into_iter().map(|record| {
+    let sited_records = records.into_iter().map(|record| {
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
         let route = site.route().clone();
         let path = record.mirror.clone().unwrap_or_default();
@@ -228,7 +231,7 @@ fn find_sites(
         }
         Ok((sites.entry(route.name().clone()).or_insert(Arc::new(site)).clone(), record))
     });
-    sited.collect()
+    sited_records.collect()
 }
 
 impl Import {
@@ -253,24 +256,24 @@ impl Import {
         artifacts: &[SitedRecord],
         mode: ImportMode,
     ) -> Result<u64, TransferError> {
-        let mut keys = HashSet::new();
-        let mut total = 0;
+        let mut seen_keys = HashSet::new();
+        let mut total_bytes = 0;
         for artifact in artifacts {
             for (hex, destination, len) in body_destinations(artifact, mode) {
                 let request = self.request(&destination)?;
                 // Several paths may map to the same cache key and blob. Store such a body only once.
-                if !keys.insert((request.key().to_owned(), hex.clone())) {
+                if !seen_keys.insert((request.key().to_owned(), hex.clone())) {
                     continue;
                 }
-                let places = self.bodies.entry(hex).or_default();
-                total += if places.is_empty() { len } else { 0 };
-                places.push(destination);
+                let destinations = self.bodies.entry(hex).or_default();
+                total_bytes += if destinations.is_empty() { len } else { 0 };
+                destinations.push(destination);
                 tokio::task::coop::consume_budget().await;
             }
         }
         let bodies: Vec<_> = self.bodies.values().flatten().collect();
         place_bodies(&mut self.holders, &self.keeps, &bodies, mode).await?;
-        Ok(total)
+        Ok(total_bytes)
     }
 
     /// Stores a file that an incremental bundle omits because an earlier bundle contained it. Copies the file from `source`, its location
@@ -279,7 +282,7 @@ impl Import {
         &self,
         ReusedBlob { blob, files }: &ReusedBlob,
         source: &ReuseSource,
-        unfinished: &Unfinished,
+        unfinished_key: &Unfinished,
     ) -> Result<(), TransferError> {
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
             if self.has_intact_copy(destination).await? {
@@ -289,7 +292,7 @@ impl Import {
                 source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
             // A 400 means that the bytes were wrong or too few. They came from the cache, so report a missing earlier file instead of a
             // damaged bundle.
-            return self.store_blob(blob, bytes, unfinished).await.map_err(|error| {
+            return self.store_blob(blob, bytes, unfinished_key).await.map_err(|error| {
                 if error.status() == StatusCode::BAD_REQUEST {
                     missing_files_error(files)
                 } else {
@@ -306,46 +309,50 @@ impl Import {
         &self,
         blob: &BundleBlob,
         bytes: TransferStream<'_>,
-        unfinished: &Unfinished,
+        unfinished_key: &Unfinished,
     ) -> Result<(), TransferError> {
-        let stated = blob.digest().ok_or(BundleError::Cut)?;
-        let mut unread = Some(bytes);
-        let mut first = None;
+        let blob_digest = blob.digest().ok_or(BundleError::Cut)?;
+        let mut unread_stream = Some(bytes);
+        let mut first_request = None;
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
             let ResponseForm::Bytes(digest, _) = &destination.form else { continue };
             if self.has_intact_copy(destination).await? {
                 continue;
             }
             let request = self.request(destination)?;
-            let bytes = match (unread.take(), &first) {
+            let bytes = match (unread_stream.take(), &first_request) {
                 (Some(bytes), _) => bytes,
-                (None, Some(first)) => {
-                    let holder = self.holders.head_holder(first, blob.len);
-                    let found = self.holders.send(holder, first, &HolderCall::Read, None).await?;
-                    found.ok_or_else(|| TransferError::Lost(destination.path.clone()))?.1
+                (None, Some(first_request)) => {
+                    let holder = self.holders.head_holder(first_request, blob.len);
+                    let body =
+                        self.holders.send(holder, first_request, &HolderCall::Read, None).await?;
+                    body.ok_or_else(|| TransferError::Lost(destination.path.clone()))?.1
                 }
                 (None, None) => return Err(TransferError::Interrupted),
             };
-            let in_path = MirrorSite::digest_in(&request);
-            let mut digests = vec![stated.clone()];
+            let path_digest = MirrorSite::digest_in(&request);
+            let mut digests = vec![blob_digest.clone()];
             digests.extend(
-                [digest.clone()].into_iter().chain(in_path).filter(|digest| *digest != stated),
+                [digest.clone()]
+                    .into_iter()
+                    .chain(path_digest)
+                    .filter(|digest| *digest != blob_digest),
             );
-            let mut fields = file_fields(digest, blob.len);
+            let mut headers = file_fields(digest, blob.len);
             if !request.is_for_shared_body() {
-                fields.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+                headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
-            let _announced = self.keeps.announce_import(MirrorSite::stem_of(&request));
-            *unfinished.lock() = Some(request.key().to_owned());
-            self.holders.store(&request, (&fields, &digests), (blob.len, bytes)).await?;
-            *unfinished.lock() = None;
-            first.get_or_insert(request);
+            let _import_guard = self.keeps.announce_import(MirrorSite::stem_of(&request));
+            *unfinished_key.lock() = Some(request.key().to_owned());
+            self.holders.store(&request, (&headers, &digests), (blob.len, bytes)).await?;
+            *unfinished_key.lock() = None;
+            first_request.get_or_insert(request);
         }
         // Verify the bytes even if no copy had to be stored, so that a damaged bundle is always rejected.
-        let Some(mut bytes) = unread else { return Ok(()) };
-        let mut hasher = BodyHasher::new(&[stated], blob.len);
-        while let Some(piece) = bytes.try_next().await? {
-            hasher.update(piece).await?;
+        let Some(mut bytes) = unread_stream else { return Ok(()) };
+        let mut hasher = BodyHasher::new(&[blob_digest], blob.len);
+        while let Some(chunk) = bytes.try_next().await? {
+            hasher.update(chunk).await?;
         }
         hasher.verify(&EntryName::Blob(blob.hex.clone()).to_string()).await
     }
@@ -365,14 +372,14 @@ impl Import {
         for root in roots {
             self.holders.outdate_pointers(&root).await;
         }
-        let mut running = FuturesUnordered::new();
+        let mut running_stores = FuturesUnordered::new();
         let mut destinations = Vec::new();
         for (site, record) in artifacts {
             for file in &record.files {
-                if running.len() == MAX_CONCURRENT_CALLS {
-                    destinations.extend(running.try_next().await?);
+                if running_stores.len() == MAX_CONCURRENT_CALLS {
+                    destinations.extend(running_stores.try_next().await?);
                 }
-                if let Some(lines) =
+                if let Some(extra_headers) =
                     record.kind.rules().name_fields(record, file).filter(|_| file.blob.is_some())
                 {
                     let destination = ImportDestination {
@@ -380,11 +387,11 @@ impl Import {
                         path: record.path_of(file),
                         form: ResponseForm::Name,
                     };
-                    running.push(self.store_name(destination, file, lines));
+                    running_stores.push(self.store_name(destination, file, extra_headers));
                 }
             }
         }
-        while let Some(destination) = running.try_next().await? {
+        while let Some(destination) = running_stores.try_next().await? {
             destinations.push(destination);
         }
         Ok(destinations)
@@ -394,18 +401,18 @@ impl Import {
         &self,
         destination: ImportDestination,
         file: &RecordedFile,
-        lines: Vec<(&'static str, String)>,
+        extra_headers: Vec<(&'static str, String)>,
     ) -> Result<ImportDestination, TransferError> {
-        let mut fields = file_fields(&file.digest, file.size);
-        fields.insert(
+        let mut headers = file_fields(&file.digest, file.size);
+        headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static(file.media_type.unwrap_or("application/octet-stream")),
         );
-        for (name, value) in lines {
-            fields.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
+        for (name, value) in extra_headers {
+            headers.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
         }
         self.holders
-            .store(&self.request(&destination)?, (&fields, &[]), stream_from_bytes(Bytes::new()))
+            .store(&self.request(&destination)?, (&headers, &[]), stream_from_bytes(Bytes::new()))
             .await?;
         Ok(destination)
     }
@@ -415,12 +422,12 @@ impl Import {
         &self,
         destinations: &[ImportDestination],
     ) -> Result<(), TransferError> {
-        for some in destinations.chunks(MAX_CONCURRENT_CALLS) {
+        for batch in destinations.chunks(MAX_CONCURRENT_CALLS) {
             let checks: Vec<_> =
-                some.iter().map(|destination| self.is_stored(destination)).collect();
-            let held = futures_util::future::try_join_all(checks).await?;
-            if let Some(at) = held.iter().position(|is_held| !is_held) {
-                return Err(TransferError::Lost(some[at].path.clone()));
+                batch.iter().map(|destination| self.is_stored(destination)).collect();
+            let results = futures_util::future::try_join_all(checks).await?;
+            if let Some(index) = results.iter().position(|is_stored| !is_stored) {
+                return Err(TransferError::Lost(batch[index].path.clone()));
             }
             tokio::task::yield_now().await;
         }
@@ -444,15 +451,17 @@ impl Import {
         match check.covers_all(self.keeps.local_id()) {
             Ok(true) => self.is_stored(destination).await,
             Ok(false) => self.is_stored_at_holder(destination, false).await,
-            Err(why) => Err(TransferError::Unchecked(destination.path.clone(), why.to_string())),
+            Err(reason) => {
+                Err(TransferError::Unchecked(destination.path.clone(), reason.to_string()))
+            }
         }
     }
 
     /// Whether any member stores the response. Asks the member assigned to the key first, and then all members, because the assignment may
     /// have changed since the response was written.
     async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
-        let at_holder = self.is_stored_at_holder(destination, false).await;
-        if !matches!(at_holder, Ok(true)) {
+        let holder_result = self.is_stored_at_holder(destination, false).await;
+        if !matches!(holder_result, Ok(true)) {
             let request = self.request(destination)?;
             for holder in self.holders.all() {
                 if let Ok(Some(_)) = self
@@ -464,7 +473,7 @@ impl Import {
                 }
             }
         }
-        at_holder
+        holder_result
     }
 
     async fn is_stored_at_holder(
@@ -496,7 +505,7 @@ fn body_destinations(
     mode: ImportMode,
 ) -> Vec<(String, ImportDestination, u64)> {
     let kind = artifact.kind;
-    let mut all = Vec::new();
+    let mut destinations = Vec::new();
     for file in &artifact.files {
         let Some(hex) = &file.blob else { continue };
         let mut paths = vec![artifact.path_of(file)];
@@ -511,16 +520,17 @@ fn body_destinations(
                 && file.digest.algorithm() != Algorithm::Sha256
                 && artifact.tags.contains(branch)
             {
-                let at_branch =
+                let branch_record =
                     ArtifactRecord::new(kind, artifact.repository.clone(), branch.to_owned());
-                paths.push(at_branch.path_of(file));
+                paths.push(branch_record.path_of(file));
             }
         }
         let destination =
             |path| ImportDestination { site: site.clone(), path, form: ResponseForm::of(file) };
-        all.extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
+        destinations
+            .extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
     }
-    all
+    destinations
 }
 
 fn stream_from_bytes(bytes: Bytes) -> (u64, TransferStream<'static>) {
@@ -531,12 +541,12 @@ fn stream_from_bytes(bytes: Bytes) -> (u64, TransferStream<'static>) {
 impl ImportedArtifact {
     /// Summarises an artifact of a bundle. The size counts only the files that the bundle contains.
     pub fn of(artifact: &ArtifactRecord) -> Self {
-        let present = || artifact.files.iter().filter(|file| file.blob.is_some());
+        let bundled_files = || artifact.files.iter().filter(|file| file.blob.is_some());
         Self {
             name: format!("{}:{}", artifact.kind.name(), artifact.repository),
             revision: artifact.version.clone(),
             tags: artifact.tags.iter().cloned().collect(),
-            bytes: present().map(|file| file.size).sum(),
+            bytes: bundled_files().map(|file| file.size).sum(),
             omitted_files: artifact.files.len() - artifact.chosen_files().count(),
             attachments: artifact.signatures.len() + artifact.referrers.len(),
             is_own: artifact.is_own,
@@ -556,14 +566,15 @@ impl BundleInput<'_> {
         loop {
             let mut bytes = Vec::new();
             while bytes.len() < reader.wanted()
-                && let Some(piece) = self.next((reader.wanted() - bytes.len()) as u64).await?
+                && let Some(chunk) = self.next((reader.wanted() - bytes.len()) as u64).await?
             {
-                bytes.extend_from_slice(&piece);
+                bytes.extend_from_slice(&chunk);
             }
             let step;
             (reader, step) = if bytes.len() > MAX_INLINE_PARSE_BYTES {
-                let feeding = spawn_blocking(move || reader.feed(bytes).map(|step| (reader, step)));
-                feeding.await.map_err(|_| TransferError::Interrupted)??
+                let parse_task =
+                    spawn_blocking(move || reader.feed(bytes).map(|step| (reader, step)));
+                parse_task.await.map_err(|_| TransferError::Interrupted)??
             } else {
                 reader.feed(bytes).map(|step| (reader, step))?
             };
@@ -575,22 +586,24 @@ impl BundleInput<'_> {
 
     /// Returns a stream of the bundle's next `len` bytes, which fails if the bundle is truncated.
     fn next_bytes(&mut self, len: u64) -> TransferStream<'_> {
-        let pieces = stream::try_unfold((self, len), |(input, left)| async move {
-            if left == 0 {
+        let chunks = stream::try_unfold((self, len), |(input, remaining)| async move {
+            if remaining == 0 {
                 return Ok(None);
             }
-            let piece = input.next(left).await?.ok_or(BundleError::Cut)?;
-            let left = left - piece.len() as u64;
-            Ok(Some((piece, (input, left))))
+            let chunk = input.next(remaining).await?.ok_or(BundleError::Cut)?;
+            let remaining = remaining - chunk.len() as u64;
+            Ok(Some((chunk, (input, remaining))))
         });
-        pieces.boxed()
+        chunks.boxed()
     }
 
     async fn next(&mut self, max_len: u64) -> Result<Option<Bytes>, TransferError> {
-        while self.held.is_empty() {
+        while self.buffer.is_empty() {
             let Some(bytes) = self.stream.try_next().await? else { return Ok(None) };
-            self.held = bytes;
+            self.buffer = bytes;
         }
-        Ok(Some(self.held.split_to(self.held.len().min(max_len.try_into().unwrap_or(usize::MAX)))))
+        Ok(Some(
+            self.buffer.split_to(self.buffer.len().min(max_len.try_into().unwrap_or(usize::MAX))),
+        ))
     }
 }

@@ -36,8 +36,8 @@ pub(super) fn site_for(
     kind: RecordKind,
     path: Option<&str>,
 ) -> Result<MirrorSite, TransferError> {
-    let usual = straightway_mirrors::named(kind.name()).map(|preset| preset.about().path);
-    proxy.site(operator, kind, path.or(usual))
+    let default_path = straightway_mirrors::named(kind.name()).map(|preset| preset.about().path);
+    proxy.site(operator, kind, path.or(default_path))
 }
 
 /// Returns an image's repository name in the mirror's canonical form. Bundles from other tools may include the registry host or omit
@@ -47,29 +47,36 @@ pub(super) fn image_name(site: &MirrorSite, record: &ArtifactRecord) -> Option<S
     KeepablePath::below(site.route(), &record.path_of(file))?.repository()
 }
 
-/// Searches the caches for each blob in `reused`. Blobs that are not found are missing from the result.
+/// Searches the caches for each blob in `reused_blobs`. Blobs that are not found are missing from the result.
 pub(super) async fn find_sources(
     (proxy, holders): (&Proxy, &ResponseHolders),
     operator: &BundleOperator,
     artifacts: &[SitedRecord],
-    reused: &[ReusedBlob],
+    reused_blobs: &[ReusedBlob],
 ) -> Result<ReuseSources, TransferError> {
     // Try the paths of the bundle's own versions before the paths of earlier versions. The bundle can then be imported again after the
     // earlier versions have been removed.
-    let mut places: BTreeMap<_, _> =
-        reused.iter().map(|file| (&file.blob.hex, Vec::new())).collect();
+    let mut candidates_by_blob: BTreeMap<_, _> =
+        reused_blobs.iter().map(|file| (&file.blob.hex, Vec::new())).collect();
     for (site, record) in artifacts {
         for file in &record.files {
-            if let Some(all) = file.blob.as_ref().and_then(|hex| places.get_mut(hex)) {
+            if let Some(blob_candidates) =
+                file.blob.as_ref().and_then(|hex| candidates_by_blob.get_mut(hex))
+            {
                 let path = record.path_of(file);
                 let digest = file.digest.clone();
-                all.push(ReuseSource { site: site.clone(), path, digest, len: file.size });
+                blob_candidates.push(ReuseSource {
+                    site: site.clone(),
+                    path,
+                    digest,
+                    len: file.size,
+                });
             }
         }
     }
     let mut sources = ReuseSources::new();
-    for ReusedBlob { blob, files } in reused {
-        let mut candidates = places.remove(&blob.hex).unwrap_or_default();
+    for ReusedBlob { blob, files } in reused_blobs {
+        let mut candidates = candidates_by_blob.remove(&blob.hex).unwrap_or_default();
         candidates.extend(files.iter().filter_map(|file| {
             let site = Arc::new(site_for(proxy, operator, file.kind, file.mirror.as_deref()).ok()?);
             Some(ReuseSource {
@@ -101,26 +108,30 @@ pub(super) fn needed_sources(
         return Err(missing_files_error(reused.iter().flat_map(|reused| &reused.files)));
     }
     let files = artifacts.iter().flat_map(|(_, record)| &record.files);
-    let needed: BTreeSet<_> = files.filter_map(|file| file.blob.as_ref()).collect();
-    let mut found = Vec::new();
-    let mut missing = Vec::new();
-    for reused in reused.into_iter().filter(|reused| needed.contains(&reused.blob.hex)) {
+    let needed_blobs: BTreeSet<_> = files.filter_map(|file| file.blob.as_ref()).collect();
+    let mut found_sources = Vec::new();
+    let mut missing_files = Vec::new();
+    for reused in reused.into_iter().filter(|reused| needed_blobs.contains(&reused.blob.hex)) {
         match sources.remove(&reused.blob.hex) {
-            Some(source) => found.push((reused, source)),
-            None => missing.extend(reused.files),
+            Some(source) => found_sources.push((reused, source)),
+            None => missing_files.extend(reused.files),
         }
     }
-    if missing.is_empty() { Ok(found) } else { Err(missing_files_error(&missing)) }
+    if missing_files.is_empty() {
+        Ok(found_sources)
+    } else {
+        Err(missing_files_error(&missing_files))
+    }
 }
 
 /// Builds the error for an incremental bundle that depends on `files`, which are not stored.
 pub(super) fn missing_files_error<'a>(
     files: impl IntoIterator<Item = &'a EarlierFile>,
 ) -> TransferError {
-    let all: BTreeSet<_> = files.into_iter().map(|file| &file.artifact).collect();
-    let more = all.len().saturating_sub(MAX_NAMES_IN_ERROR);
-    let mut names: Vec<_> = all.into_iter().take(MAX_NAMES_IN_ERROR).cloned().collect();
-    names.extend((more > 0).then(|| format!("and {more} more")));
+    let artifacts: BTreeSet<_> = files.into_iter().map(|file| &file.artifact).collect();
+    let omitted_count = artifacts.len().saturating_sub(MAX_NAMES_IN_ERROR);
+    let mut names: Vec<_> = artifacts.into_iter().take(MAX_NAMES_IN_ERROR).cloned().collect();
+    names.extend((omitted_count > 0).then(|| format!("and {omitted_count} more")));
     TransferError::NoEarlierFiles(names.join(", "))
 }
 

@@ -18,7 +18,7 @@ use super::reuse::{ReuseSources, SitedRecord, image_name};
 struct EarlierListing<'a> {
     locks: BTreeSet<&'a String>,
     /// Whether the ledger shows that this site has imported a bundle that lists the version.
-    has_arrived: bool,
+    was_imported: bool,
 }
 
 /// Stops an incremental bundle from restoring content that this site has deliberately removed. Drops the removed versions from `artifacts`.
@@ -37,51 +37,57 @@ pub(super) fn skip_removed(
     skips_missing: bool,
 ) -> (BTreeSet<String>, Vec<Precondition>) {
     let listings = earlier_listings(ledger, digest, reused);
-    let left_out: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
-    let mut tagged = BTreeMap::<_, BTreeSet<String>>::new();
+    let omitted_blobs: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
+    let mut tagged_by_repository = BTreeMap::<_, BTreeSet<String>>::new();
     for (site, record) in artifacts.iter().filter(|(_, record)| is_tagged(record)) {
-        tagged.entry(repository_of(site, record)).or_default().insert(record.version.clone());
+        tagged_by_repository
+            .entry(repository_of(site, record))
+            .or_default()
+            .insert(record.version.clone());
     }
-    let is_known = adds_only_known_versions(ledger, artifacts, &listings);
-    let mut skipped = BTreeSet::new();
+    let adds_nothing_new = adds_only_known_versions(ledger, artifacts, &listings);
+    let mut skipped_versions = BTreeSet::new();
     let mut preconditions = Vec::new();
     artifacts.retain_mut(|(site, record)| {
         let lacks_file =
-            blobs_of(record).any(|hex| left_out.contains(hex) && !sources.contains_key(hex));
+            blobs_of(record).any(|hex| omitted_blobs.contains(hex) && !sources.contains_key(hex));
         if lacks_file && skips_missing {
-            skipped.insert(record.name());
+            skipped_versions.insert(record.name());
             return false;
         }
-        let Some(earlier) = listings.get(record.name().as_str()) else { return true };
-        let has_arrived = earlier.has_arrived || is_known || skips_missing;
+        let Some(earlier_listing) = listings.get(record.name().as_str()) else { return true };
+        let was_imported = earlier_listing.was_imported || adds_nothing_new || skips_missing;
         let repository = repository_of(site, record);
-        let mut with_tags = tagged.get(&repository).into_iter().flatten();
-        let has_successor = with_tags.any(|version| *version != record.version);
+        let mut tagged_versions = tagged_by_repository.get(&repository).into_iter().flatten();
+        let has_successor = tagged_versions.any(|version| *version != record.version);
         let id = repository.version(record.version.as_str());
         let item = ledger.item(&id);
-        let is_only_listed = blobs_of(record).all(|hex| left_out.contains(hex))
-            && record.locks.iter().all(|lock| earlier.locks.contains(lock));
-        let is_gone = item.is_none() || lacks_file;
+        let is_only_listed = blobs_of(record).all(|hex| omitted_blobs.contains(hex))
+            && record.locks.iter().all(|lock| earlier_listing.locks.contains(lock));
+        let is_missing = item.is_none() || lacks_file;
         let is_held = item.is_some_and(Item::is_held);
         // If a tag, lock file or bundle still keeps a missing version, the version was lost rather than deliberately removed.
-        let was_given_up = has_arrived && !is_held;
-        let is_old = if is_tagged(record) {
+        let was_released = was_imported && !is_held;
+        let is_obsolete = if is_tagged(record) {
             // If the whole repository was removed, even the version with the default tag can be skipped. No version remains, so no tag can
             // be left pointing to an outdated one.
-            let is_name_removed =
-                earlier.has_arrived && lacks_file && ledger.versions(&repository).next().is_none();
+            let is_name_removed = earlier_listing.was_imported
+                && lacks_file
+                && ledger.versions(&repository).next().is_none();
             is_name_removed
-                || has_successor && was_given_up && are_tags_removed(ledger, &repository, record)
+                || has_successor && was_released && are_tags_removed(ledger, &repository, record)
         } else {
-            has_successor || was_given_up
+            has_successor || was_released
         };
-        if is_only_listed && is_gone && is_old {
-            skipped.insert(record.name());
+        if is_only_listed && is_missing && is_obsolete {
+            skipped_versions.insert(record.name());
             return false;
         }
-        if has_arrived && is_held {
-            record.locks.retain(|lock| !earlier.locks.contains(lock) || is_held_by(item, lock));
-            for lock in record.locks.iter().filter(|lock| earlier.locks.contains(*lock)) {
+        if was_imported && is_held {
+            record
+                .locks
+                .retain(|lock| !earlier_listing.locks.contains(lock) || is_held_by(item, lock));
+            for lock in record.locks.iter().filter(|lock| earlier_listing.locks.contains(*lock)) {
                 let owner = Owner::Lock(lock.as_str().into());
                 preconditions.push(Precondition::Hold(id.clone(), owner));
             }
@@ -91,7 +97,7 @@ pub(super) fn skip_removed(
         }
         true
     });
-    (skipped, preconditions)
+    (skipped_versions, preconditions)
 }
 
 /// Detects a repeated import or a rollback. Looks at the versions that the incremental bundle adds to its predecessors. Returns `true` if
@@ -104,14 +110,14 @@ fn adds_only_known_versions(
     artifacts: &[SitedRecord],
     listings: &BTreeMap<&str, EarlierListing<'_>>,
 ) -> bool {
-    let mut added = artifacts
+    let mut added_versions = artifacts
         .iter()
         .filter(|(_, record)| {
             blobs_of(record).next().is_some() && !listings.contains_key(record.name().as_str())
         })
         .peekable();
-    added.peek().is_some()
-        && added.all(|(site, record)| {
+    added_versions.peek().is_some()
+        && added_versions.all(|(site, record)| {
             ledger.item(&repository_of(site, record).version(record.version.as_str())).is_some()
         })
 }
@@ -123,19 +129,19 @@ fn earlier_listings<'a>(
     digest: &str,
     reused: &'a [ReusedBlob],
 ) -> BTreeMap<&'a str, EarlierListing<'a>> {
-    let mut imported = BTreeSet::<&str>::new();
+    let mut imported_bundles = BTreeSet::<&str>::new();
     for hold in ledger.items().flat_map(|(_, item)| item.holds()) {
         if let Owner::Bundle(bundle) = &hold.owner {
-            imported.insert(bundle);
+            imported_bundles.insert(bundle);
         }
     }
-    let is_repeated = imported.contains(digest);
+    let is_reimport = imported_bundles.contains(digest);
     let mut listings = BTreeMap::<_, EarlierListing<'a>>::new();
     for file in reused.iter().flat_map(|reused| &reused.files) {
         let listing = listings.entry(file.artifact.as_str()).or_default();
         listing.locks.extend(&file.locks);
-        listing.has_arrived |=
-            is_repeated || file.bundle.as_deref().is_some_and(|bundle| imported.contains(bundle));
+        listing.was_imported |= is_reimport
+            || file.bundle.as_deref().is_some_and(|bundle| imported_bundles.contains(bundle));
     }
     listings
 }
@@ -148,9 +154,9 @@ fn is_tagged(record: &ArtifactRecord) -> bool {
 
 /// Whether all tags of `record` are absent from the ledger. The default tag, such as `main`, always counts as present.
 fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
-    let default = repository.mirror.preset().and_then(Preset::default_version);
+    let default_tag = repository.mirror.preset().and_then(Preset::default_version);
     let mut tags = record.tags.iter().map(String::as_str);
-    tags.all(|tag| Some(tag) != default && ledger.tag(repository, tag).next().is_none())
+    tags.all(|tag| Some(tag) != default_tag && ledger.tag(repository, tag).next().is_none())
 }
 
 /// Returns the hex digests of a record's blobs. Skips manifests and empty files, because an incremental bundle always includes them.

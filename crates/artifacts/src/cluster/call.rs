@@ -323,8 +323,8 @@ impl fmt::Display for ReplicaShortage {
 
 impl ReplicaShortage {
     /// Returns the shortage with the fewest replicas. `lacks_room` is set in the result if it is set in any input.
-    pub(crate) fn worst(each: impl Iterator<Item = Self>) -> Option<Self> {
-        each.reduce(|merged, other| Self {
+    pub(crate) fn worst(shortages: impl Iterator<Item = Self>) -> Option<Self> {
+        shortages.reduce(|merged, other| Self {
             lacks_room: merged.lacks_room || other.lacks_room,
             ..merged.min(other)
         })

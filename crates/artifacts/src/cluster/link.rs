@@ -83,21 +83,21 @@ pub trait ClusterLink: Debug + Send + Sync {
         entry: &'a RecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>>;
 
-    /// Performs a compare-and-swap on the legacy keep record `name`: replaces it with `new`, or removes it for `None`. Returns `false` and
-    /// changes nothing if the record's log index differs from `expected`.
+    /// Performs a compare-and-swap on the legacy keep record `name`: replaces it with `new_record`, or removes it for `None`. Returns `false` and
+    /// changes nothing if the record's log index differs from `expected_index`.
     fn write_record<'a>(
         &'a self,
         name: &'a str,
-        expected: u64,
-        new: Option<NewLogRecord>,
+        expected_index: u64,
+        new_record: Option<NewLogRecord>,
     ) -> BoxFuture<'a, Result<bool, LogError>>;
 
     /// Purges on all members. Returns once each member has applied the purge or has lost its permission to serve reads. The result counts
     /// the removed objects that clients had uploaded, but not cached origin responses.
-    fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>>;
+    fn purge<'a>(&'a self, purge: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>>;
 
-    /// Marks the cached origin responses that match `what` as stale on all members, without removing them.
-    fn purge_softly<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>>;
+    /// Marks the cached origin responses that match `purge` as stale on all members, without removing them.
+    fn purge_softly<'a>(&'a self, purge: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>>;
 
     /// Whether another member may have a response stored under `key`. Also returns `true` if a member does not respond in time.
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;
@@ -206,8 +206,8 @@ pub(crate) async fn ask(
     member: u64,
     call: MemberCall,
 ) -> Option<MemberAnswer> {
-    let answer = cluster.call(member, call, ANSWER_TIMEOUT).await;
-    answer
+    let result = cluster.call(member, call, ANSWER_TIMEOUT).await;
+    result
         .inspect_err(
             |error| tracing::debug!(member, %error, "a member does not answer about keeps"),
         )

@@ -56,8 +56,9 @@ impl ModelCard {
                 }
                 return Some(card.unwrap_or_default().or(card_from_readme(&reader, model).await));
             }
-            let recorded = model.records.iter().find_map(|record| record.description.as_ref());
-            let mut card = recorded.map(Self::from_description).unwrap_or_default();
+            let recorded_description =
+                model.records.iter().find_map(|record| record.description.as_ref());
+            let mut card = recorded_description.map(Self::from_description).unwrap_or_default();
             if !card.is_complete() {
                 card = card.or(card_from_descriptions(&holders, &site, model, is_admin).await);
             }
@@ -70,20 +71,26 @@ impl ModelCard {
 
     fn from_description(description: &ServiceEntry) -> Self {
         let fields = Value::Object(description.fields());
-        let stated = |pointer: &str| join_truncated(field_strings(fields.pointer(pointer)));
-        let tagged = |prefix: &str| {
+        let field_value = |pointer: &str| join_truncated(field_strings(fields.pointer(pointer)));
+        let tag_value = |prefix: &str| {
             join_truncated(
                 field_strings(fields.get("tags")).filter_map(|tag| tag.strip_prefix(prefix)),
             )
         };
-        let license = stated("/cardData/license").or_else(|| tagged("license:"));
+        let license = field_value("/cardData/license").or_else(|| tag_value("license:"));
         // The hub reports a licence that it does not recognize as `other`. Prefer `license_name` in that case.
-        let is_unknown = license.as_deref().is_none_or(|name| name == "other");
-        let task = ["/pipeline_tag", "/cardData/pipeline_tag", "/cardData/task_categories"];
+        let is_unknown_license = license.as_deref().is_none_or(|name| name == "other");
+        let task_pointers =
+            ["/pipeline_tag", "/cardData/pipeline_tag", "/cardData/task_categories"];
         Self {
-            license: stated("/cardData/license_name").filter(|_| is_unknown).or(license),
-            task: task.into_iter().find_map(stated).or_else(|| tagged("task_categories:")),
-            library: stated("/library_name").or_else(|| stated("/cardData/library_name")),
+            license: field_value("/cardData/license_name")
+                .filter(|_| is_unknown_license)
+                .or(license),
+            task: task_pointers
+                .into_iter()
+                .find_map(field_value)
+                .or_else(|| tag_value("task_categories:")),
+            library: field_value("/library_name").or_else(|| field_value("/cardData/library_name")),
         }
     }
 
@@ -155,13 +162,13 @@ async fn card_from_descriptions(
         let Ok(request) = site.request(&path, &ResponseForm::Any) else { continue };
         let call =
             if is_admin { HolderCall::ReadAny { file: None, skip: 0 } } else { HolderCall::Read };
-        let found = holders.ask(&request, call).await.ok().flatten();
-        let Some(bytes) = collect(found, MAX_DOCUMENT_BYTES).await else { continue };
+        let body = holders.ask(&request, call).await.ok().flatten();
+        let Some(bytes) = collect(body, MAX_DOCUMENT_BYTES).await else { continue };
         let commit = model.revision.clone()?;
         let parse =
             move || description_in(&bytes, &commit).as_ref().map(ModelCard::from_description);
-        if let Ok(Some(parsed)) = spawn_blocking(parse).await {
-            card = Some(parsed.or(card));
+        if let Ok(Some(parsed_card)) = spawn_blocking(parse).await {
+            card = Some(parsed_card.or(card));
         }
     }
     card
@@ -182,8 +189,8 @@ async fn card_from_readme(reader: &ArtifactReader, model: &Artifact) -> Option<M
 /// Whether `path`, which must belong to `repository`, requests its description: `api/models/NAME` or `api/datasets/NAME`, with or without a
 /// revision.
 fn is_description(path: &str, repository: &str) -> bool {
-    let named = path.strip_prefix("api/models/").or_else(|| path.strip_prefix("api/"));
-    let rest = named.and_then(|named| named.get(repository.len()..));
+    let repository_path = path.strip_prefix("api/models/").or_else(|| path.strip_prefix("api/"));
+    let rest = repository_path.and_then(|repository_path| repository_path.get(repository.len()..));
     rest.is_some_and(|rest| !rest.starts_with('/') || rest.starts_with("/revision/"))
 }
 

@@ -37,10 +37,10 @@ impl Artifacts {
     #[inline(never)]
     pub fn maintain(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let complete_among = |versions| self.filter_complete(versions).boxed();
+            let filter_complete = |versions| self.filter_complete(versions).boxed();
             tokio::join!(
                 Box::pin(self.ledger.maintain()),
-                keep::watch(&self.keeps, &complete_among),
+                keep::watch(&self.keeps, &filter_complete),
                 Box::pin(self.run_expiry()),
                 Box::pin(self.run_ledger_cleanup()),
                 Box::pin(self.watch_members()),
@@ -51,46 +51,50 @@ impl Artifacts {
 
     async fn run_expiry(&self) {
         let ledger = &self.ledger;
-        let mut changed = ledger.copy.changed.subscribe();
-        let mut watch = ExpiryWatch::default();
-        let started = Instant::now();
+        let mut ledger_changes = ledger.copy.change_sender.subscribe();
+        let mut expiry_watch = ExpiryWatch::default();
+        let started_at = Instant::now();
         loop {
             while !ledger.read().has_deadlines() {
-                drop(changed.changed().await);
+                drop(ledger_changes.changed().await);
             }
             sleep_until(next_check(EXPIRY_CHECK_INTERVAL)).await;
             if let Err(error) = self.keeps.end_abandoned_leases().await {
                 tracing::debug!(%error, "the lease of a command that has left has not ended yet");
             }
             if !self.keeps.should_run_chore(CHORE_KEY) {
-                watch = ExpiryWatch::default();
+                expiry_watch = ExpiryWatch::default();
                 continue;
             }
-            if watch.due(&ledger.read(), now_ms(), started.elapsed()).is_empty() {
+            if expiry_watch.due(&ledger.read(), now_ms(), started_at.elapsed()).is_empty() {
                 continue;
             }
             // Check again against the median of the members' clocks, so that one fast clock cannot expire entries early.
-            let clocks = ledger.member_clocks_ms().await;
+            let clocks_ms = ledger.member_clocks_ms().await;
             let time_ms =
-                clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or_default();
-            let due = watch.due(&ledger.read(), time_ms, started.elapsed());
-            if let Err(error) = self.commit_expiries(due, time_ms).await {
+                clocks_ms.get(clocks_ms.len().saturating_sub(1) / 2).copied().unwrap_or_default();
+            let due_expiries = expiry_watch.due(&ledger.read(), time_ms, started_at.elapsed());
+            if let Err(error) = self.commit_expiries(due_expiries, time_ms).await {
                 tracing::debug!(%error, "holds and leases that are over have not ended yet");
                 sleep(CHORE_CHECK_INTERVAL).await;
             }
         }
     }
 
-    async fn commit_expiries(&self, due: Vec<Expiry>, time_ms: u64) -> Result<(), KeepError> {
-        if due.is_empty() {
+    async fn commit_expiries(
+        &self,
+        due_expiries: Vec<Expiry>,
+        time_ms: u64,
+    ) -> Result<(), KeepError> {
+        if due_expiries.is_empty() {
             return Ok(());
         }
-        let action = Action::Commit(None, Command::Expire(due.clone()));
-        let released =
+        let action = Action::Commit(None, Command::Expire(due_expiries.clone()));
+        let released_items =
             self.ledger.commit(Requester::default().stamp(time_ms), action).await?.released;
-        for expiry in due {
+        for expiry in due_expiries {
             match expiry {
-                Expiry::Hold(id, hold) if released.contains(&id) => {
+                Expiry::Hold(id, hold) if released_items.contains(&id) => {
                     tracing::info!(name = %hold.name, "a keep has ended, because its time is over");
                 }
                 Expiry::Hold(..) => {}
@@ -114,10 +118,11 @@ impl Artifacts {
     async fn watch_members(&self) {
         let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
         let unnamed_blobs = &self.ledger.copy.unnamed_blobs;
-        let mut pause = REMOVAL_CHECK_INTERVAL;
+        let mut interval = REMOVAL_CHECK_INTERVAL;
         loop {
             sleep_until(
-                next_check(REMOVAL_CHECK_INTERVAL) + pause.saturating_sub(REMOVAL_CHECK_INTERVAL),
+                next_check(REMOVAL_CHECK_INTERVAL)
+                    + interval.saturating_sub(REMOVAL_CHECK_INTERVAL),
             )
             .await;
             let members = cluster.members();
@@ -131,9 +136,9 @@ impl Artifacts {
             {
                 tracing::debug!(%error, "the files of removed artifacts are not freed yet");
                 unnamed_blobs.add(blobs);
-                pause = TIDY_INTERVAL.min(2 * pause);
+                interval = TIDY_INTERVAL.min(2 * interval);
             } else {
-                pause = REMOVAL_CHECK_INTERVAL;
+                interval = REMOVAL_CHECK_INTERVAL;
             }
         }
     }
@@ -160,17 +165,17 @@ impl Artifacts {
     }
 
     async fn run_ledger_cleanup(&self) {
-        let note = |error: KeepError| tracing::debug!(%error, "the ledger is not tidied yet");
+        let log_error = |error: KeepError| tracing::debug!(%error, "the ledger is not tidied yet");
         loop {
             while !self.keeps.should_run_chore(CHORE_KEY) || !self.ledger.are_peers_current().await
             {
                 sleep_until(next_check(CHORE_CHECK_INTERVAL)).await;
             }
-            self.record_keeps().await.unwrap_or_else(note);
-            self.ledger.drop_legacy_keeps().await.unwrap_or_else(note);
+            self.record_keeps().await.unwrap_or_else(log_error);
+            self.ledger.drop_legacy_keeps().await.unwrap_or_else(log_error);
             sleep(TIDY_INTERVAL).await;
             if self.keeps.should_run_chore(CHORE_KEY) {
-                self.forget_evicted_versions().await.unwrap_or_else(note);
+                self.forget_evicted_versions().await.unwrap_or_else(log_error);
             }
         }
     }
@@ -182,16 +187,16 @@ impl Artifacts {
         let has_records = |name: &ArtifactName| {
             RecordKind::of(name.kind.about().name).is_some() && name.version.is_some()
         };
-        let unrecorded: Vec<(ItemId, ArtifactName)> = (ledger.read().items())
+        let unrecorded_items: Vec<(ItemId, ArtifactName)> = (ledger.read().items())
             .filter(|(_, item)| !item.is_recorded())
             .filter_map(|(id, item)| {
                 Some((id.clone(), item.holds().next()?.name.parse().ok().filter(has_records)?))
             })
             .collect();
-        let names = unrecorded.iter().map(|(_, name)| name.clone()).collect();
-        let mut paths = HashMap::<_, Vec<_>>::new();
-        for (id, name) in unrecorded.iter().filter(|(id, _)| id.repository().is_none()) {
-            paths
+        let names = unrecorded_items.iter().map(|(_, name)| name.clone()).collect();
+        let mut path_items = HashMap::<_, Vec<_>>::new();
+        for (id, name) in unrecorded_items.iter().filter(|(id, _)| id.repository().is_none()) {
+            path_items
                 .entry((name.kind.about().name, name.version.clone()))
                 .or_default()
                 .push((id, name));
@@ -200,15 +205,15 @@ impl Artifacts {
         for (route, record) in
             self.describe(&BundleOperator::default(), names, &BTreeSet::new()).await?
         {
-            let mut same_version = paths
+            let mut candidates = path_items
                 .get(&(record.kind.name(), Some(record.version.clone())))
                 .into_iter()
                 .flatten();
-            let takes_over = same_version
+            let replaced_item = candidates
                 .find(|(_, name)| name.selects(&record.repository))
                 .map(|(id, _)| (*id).clone());
             additions.add_record(&ledger.read(), &route, record, RecordReason::Kept).takes_over =
-                takes_over;
+                replaced_item;
         }
         self.commit_additions(additions, &Requester::default()).await
     }
@@ -223,10 +228,10 @@ impl Artifacts {
             {
                 continue;
             }
-            let (unused, missing) =
+            let (unused_records, missing_members) =
                 self.with_inventory(move |inventory| inventory.unused_records(kind)).await?;
-            let items: Vec<_> = unused.iter().flat_map(RecordRemoval::items).collect();
-            if missing.is_empty() && !items.is_empty() {
+            let items: Vec<_> = unused_records.iter().flat_map(RecordRemoval::items).collect();
+            if missing_members.is_empty() && !items.is_empty() {
                 ledger
                     .commit(
                         Requester::default().stamp(now_ms()),

@@ -72,8 +72,8 @@ pub struct PreparedExport {
 /// The artifacts selected for an export, and the names of the artifacts left out.
 #[derive(Default)]
 struct ExportChoice {
-    sources: Vec<Artifact>,
-    left_out: Vec<String>,
+    artifacts: Vec<Artifact>,
+    omitted_names: Vec<String>,
     missing_members: BTreeSet<u64>,
     warnings: Vec<String>,
 }
@@ -94,40 +94,44 @@ impl Artifacts {
             if request.kept && !self.ledger.wait_for_catch_up().await {
                 self.ledger.require_current().await?;
             }
-            let mut choice = choose(self, &request).await?;
+            let mut selection = choose(self, &request).await?;
             let reader = ArtifactReader::new(proxy, operator);
-            let needs =
-                Box::pin(needed::follow_dependencies(self, &reader, &request, &mut choice)).await?;
-            let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
-            kept::add_locks(&self.ledger.read(), &mut sources);
+            let dependency_warnings =
+                Box::pin(needed::follow_dependencies(self, &reader, &request, &mut selection))
+                    .await?;
+            let ExportChoice { mut artifacts, omitted_names, missing_members, warnings } =
+                selection;
+            kept::add_locks(&self.ledger.read(), &mut artifacts);
             // The digests of earlier bundles let the importing site skip versions that it has removed. Omit them when exporting only models
             // by name: the site skips a branch's old commits anyway, and must not skip the other requested models.
-            let names_bundles =
-                request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());
-            let since = force_requested_content(request.since, &request.locked, names_bundles);
-            let sources = self.with_aliases(sources).await;
-            let bundle = bundle::prepare(proxy, operator, sources, since).await?;
-            let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
-            let warnings = [warnings, needs, gaps].concat();
-            Ok(PreparedExport { bundle, left_out, missing_members, warnings })
+            let with_bundle_digests =
+                request.kept || artifacts.iter().any(|artifact| !artifact.name.kind.is_hub());
+            let earlier_files =
+                force_requested_content(request.since, &request.locked, with_bundle_digests);
+            let artifacts = self.with_aliases(artifacts).await;
+            let bundle = bundle::prepare(proxy, operator, artifacts, earlier_files).await?;
+            let lock_warnings = locked::verify(&request.locked, &omitted_names, bundle.records())?;
+            let warnings = [warnings, dependency_warnings, lock_warnings].concat();
+            Ok(PreparedExport { bundle, left_out: omitted_names, missing_members, warnings })
         })
     }
 }
 
 /// Makes the importing site accept explicitly requested content, even if that site removed the content earlier.
 ///
-/// `since` lists the files that earlier bundles delivered, each with the digests of its lock files and its bundle. The importing site uses
-/// these digests to skip content that it has removed. To prevent that, this function strips the digests of the lock files in `locked`. If
-/// `names_bundles` is `false`, it also strips all bundle digests.
+/// `earlier_files` lists the files that earlier bundles delivered, each with the digests of its lock files and its bundle. The importing site uses
+/// these digests to skip content that it has removed. To prevent that, this function strips the digests of the lock files in `locked_packages`. If
+/// `with_bundle_digests` is `false`, it also strips all bundle digests.
 fn force_requested_content(
-    since: BTreeSet<EarlierFile>,
-    locked: &[LockedPackage],
-    names_bundles: bool,
+    earlier_files: BTreeSet<EarlierFile>,
+    locked_packages: &[LockedPackage],
+    with_bundle_digests: bool,
 ) -> BTreeSet<EarlierFile> {
-    let named: BTreeSet<_> = locked.iter().map(|package| &package.lock).collect();
-    let files = since.into_iter().map(|mut file| {
-        file.locks.retain(|lock| !named.contains(lock));
-        if !names_bundles {
+    let requested_locks: BTreeSet<_> =
+        locked_packages.iter().map(|package| &package.lock).collect();
+    let files = earlier_files.into_iter().map(|mut file| {
+        file.locks.retain(|lock| !requested_locks.contains(lock));
+        if !with_bundle_digests {
             file.bundle = None;
         }
         file
@@ -137,109 +141,112 @@ fn force_requested_content(
 
 /// Selects the stored artifacts that `request` asks for.
 async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<ExportChoice, KeepError> {
-    let is_for_all = request.names.is_empty() && request.locked.is_empty();
-    if is_for_all && !request.kept {
+    let exports_all = request.names.is_empty() && request.locked.is_empty();
+    if exports_all && !request.kept {
         return Err(KeepError::Invalid(
             "names is empty; give at least one, or set kept".to_owned(),
         ));
     }
-    let mut choice = ExportChoice::default();
-    let mut first_refusal = None;
+    let mut selection = ExportChoice::default();
+    let mut first_error = None;
     let mut names = Vec::new();
-    for typed in &request.names {
-        names.push((typed.clone(), artifacts.required_name(typed, true)?));
+    for input in &request.names {
+        names.push((input.clone(), artifacts.required_name(input, true)?));
     }
-    if is_for_all {
+    if exports_all {
         let ledger = artifacts.keeps.ledger.read();
-        choice.warnings.extend(kept::unexportable_warning(&ledger));
+        selection.warnings.extend(kept::unexportable_warning(&ledger));
         // Include the mirror kinds that have no route, so that their kept versions are not left out silently.
         let kinds =
             RecordKind::ALL.iter().filter_map(|kind| straightway_mirrors::named(kind.name()));
         names.extend(kinds.map(ArtifactName::all).map(|name| (name.to_string(), name)));
     }
-    for (typed, name) in names {
+    for (input, name) in names {
         let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
             let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
             KeepError::Invalid(detail.to_owned())
         })?;
-        let (found, missing) = if request.kept {
-            choose_kept(artifacts, request, (&typed, &name), &mut choice).await?
+        let (matches, missing_members) = if request.kept {
+            choose_kept(artifacts, request, (&input, &name), &mut selection).await?
         } else {
-            artifacts.select(&typed, Artifact::is_default).await?
+            artifacts.select(&input, Artifact::is_default).await?
         };
-        if request.kept && found.is_empty() {
+        if request.kept && matches.is_empty() {
             continue;
         }
-        let has_nothing = !found.iter().any(can_export_partially);
-        let is_doubtful =
-            has_nothing || !request.partial && !found.iter().all(is_kept_and_complete);
-        if let Some(member) = missing.first().filter(|_| is_doubtful) {
+        let has_nothing = !matches.iter().any(can_export_partially);
+        let may_be_incomplete =
+            has_nothing || !request.partial && !matches.iter().all(is_kept_and_complete);
+        if let Some(member) = missing_members.first().filter(|_| may_be_incomplete) {
             return Err(member_away_error(member, has_nothing));
         }
-        if found.is_empty() {
+        if matches.is_empty() {
             return Err(KeepError::NotFound(no_match_text(&name)));
         }
-        choice.missing_members.extend(missing.iter().map(|member| member.id));
-        let incomplete = found.iter().find(|artifact| !artifact.has_all_parts());
-        match incomplete.map(|artifact| incomplete_error(artifact, kind)) {
-            Some(refusal) if !request.partial => return Err(refusal),
-            refusal => first_refusal = first_refusal.or(refusal),
+        selection.missing_members.extend(missing_members.iter().map(|member| member.id));
+        let first_incomplete = matches.iter().find(|artifact| !artifact.has_all_parts());
+        match first_incomplete.map(|artifact| incomplete_error(artifact, kind)) {
+            Some(error) if !request.partial => return Err(error),
+            error => first_error = first_error.or(error),
         }
-        for artifact in found {
+        for artifact in matches {
             if can_export_partially(&artifact) {
                 for attachment in
                     artifact.attachments.iter().filter(|attachment| !attachment.is_complete)
                 {
                     let version =
                         Some(attachment.tag.as_ref().unwrap_or(&attachment.digest).clone());
-                    choice
-                        .left_out
+                    selection
+                        .omitted_names
                         .push(ArtifactName { version, ..artifact.name.clone() }.to_string());
                 }
-                choice.sources.push(artifact);
+                selection.artifacts.push(artifact);
             } else {
-                choice.left_out.push(artifact.versioned_name().to_string());
+                selection.omitted_names.push(artifact.versioned_name().to_string());
             }
         }
-        check_size(&choice.sources)?;
+        check_size(&selection.artifacts)?;
     }
-    choose_locked(artifacts, request, &mut choice).await?;
-    if choice.sources.is_empty() {
-        return Err(first_refusal.unwrap_or_else(|| {
+    choose_locked(artifacts, request, &mut selection).await?;
+    if selection.artifacts.is_empty() {
+        return Err(first_error.unwrap_or_else(|| {
             KeepError::NotFound(format!("there is no kept artifact to export; {KEEP_ADVICE}"))
         }));
     }
-    Ok(choice)
+    Ok(selection)
 }
 
-/// Selects the kept versions that match `name`, which was parsed from the user's input `typed`. Fails if nothing matches, unless the name
+/// Selects the kept versions that match `name`, which was parsed from the user's input `input`. Fails if nothing matches, unless the name
 /// selects a whole mirror kind such as `npm:`.
 async fn choose_kept(
     artifacts: &Artifacts,
     request: &ExportRequest,
-    (typed, name): (&str, &ArtifactName),
-    choice: &mut ExportChoice,
+    (input, name): (&str, &ArtifactName),
+    export_selection: &mut ExportChoice,
 ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
-    let (selection, missing) = kept::select(artifacts, typed, name).await?;
-    if let Some(absent) = selection.absent.first().filter(|_| !request.partial) {
+    let (selection, missing_members) = kept::select(artifacts, input, name).await?;
+    if let Some(absent_name) = selection.absent_names.first().filter(|_| !request.partial) {
         return Err(KeepError::Conflict(format!(
-            "{absent} is kept, but no mirror has its files; restore its route, warm or import it, or export the others with --partial"
+            "{absent_name} is kept, but no mirror has its files; restore its route, warm or import it, or export the others with --partial"
         )));
     }
-    if selection.found.is_empty() && selection.absent.is_empty() && !request.names.is_empty() {
-        let text = format!("nothing that is kept matches {name}");
-        if !typed.ends_with(':') {
-            return Err(KeepError::NotFound(format!("{text}; {KEEP_ADVICE}")));
+    if selection.artifacts.is_empty()
+        && selection.absent_names.is_empty()
+        && !request.names.is_empty()
+    {
+        let message = format!("nothing that is kept matches {name}");
+        if !input.ends_with(':') {
+            return Err(KeepError::NotFound(format!("{message}; {KEEP_ADVICE}")));
         }
-        choice.warnings.push(text);
+        export_selection.warnings.push(message);
     }
-    choice.left_out.extend(selection.absent);
-    choice.warnings.extend(selection.warnings);
-    Ok((selection.found, missing))
+    export_selection.omitted_names.extend(selection.absent_names);
+    export_selection.warnings.extend(selection.warnings);
+    Ok((selection.artifacts, missing_members))
 }
 
-fn check_size(sources: &[Artifact]) -> Result<(), KeepError> {
-    if sources.iter().map(|artifact| 1 + artifact.files.len()).sum::<usize>() > MAX_FILES {
+fn check_size(artifacts: &[Artifact]) -> Result<(), KeepError> {
+    if artifacts.iter().map(|artifact| 1 + artifact.files.len()).sum::<usize>() > MAX_FILES {
         let detail = "a bundle has at most 200,000 files; export fewer artifacts at a time";
         return Err(KeepError::Invalid(detail.to_owned()));
     }
@@ -251,9 +258,9 @@ fn check_size(sources: &[Artifact]) -> Result<(), KeepError> {
 async fn choose_locked(
     artifacts: &Artifacts,
     request: &ExportRequest,
-    choice: &mut ExportChoice,
+    selection: &mut ExportChoice,
 ) -> Result<(), KeepError> {
-    let mut stored = Vec::new();
+    let mut stored_artifacts = Vec::new();
     let mut missing_members = Vec::new();
     for kind in RecordKind::ALL {
         if kind.shape() != ArtifactShape::Package {
@@ -261,37 +268,45 @@ async fn choose_locked(
         }
         let kind = kind.name();
         if request.locked.iter().any(|package| package.name.kind.about().name == kind) {
-            let all = artifacts.required_name(&format!("{kind}:"), true)?;
-            let (mut found, missing) = artifacts.find(&all).await?;
+            let kind_prefix = artifacts.required_name(&format!("{kind}:"), true)?;
+            let (mut matches, missing) = artifacts.find(&kind_prefix).await?;
             if request.kept {
-                found =
-                    kept::select_from_stored(&artifacts.keeps.ledger.read(), &all, &found).found;
+                matches = kept::select_from_stored(
+                    &artifacts.keeps.ledger.read(),
+                    &kind_prefix,
+                    &matches,
+                )
+                .artifacts;
             }
             missing_members.extend(missing);
-            stored.extend(found);
+            stored_artifacts.extend(matches);
         }
     }
-    let (found, lacking) = locked::select(&request.locked, &stored);
-    let is_doubtful = !lacking.is_empty() || !found.iter().all(is_kept_and_complete);
-    if let Some(member) = missing_members.first().filter(|_| is_doubtful && !request.partial) {
+    let (matches, missing_packages) = locked::select(&request.locked, &stored_artifacts);
+    let may_be_incomplete =
+        !missing_packages.is_empty() || !matches.iter().all(is_kept_and_complete);
+    if let Some(member) = missing_members.first().filter(|_| may_be_incomplete && !request.partial)
+    {
         return Err(member_away_error(member, false));
     }
-    choice.missing_members.extend(missing_members.iter().map(|member| member.id));
+    selection.missing_members.extend(missing_members.iter().map(|member| member.id));
     // If a version was also selected by name, all its files are already included. Only add its lock files.
     let key = |artifact: &Artifact| {
         (artifact.route.name().to_string(), artifact.versioned_name().to_string())
     };
-    let named: BTreeMap<_, usize> = choice.sources.iter().map(key).zip(0..).collect();
-    for artifact in found {
-        match named.get(&key(&artifact)) {
-            Some(at) => choice.sources[*at].locks.extend(artifact.locks),
-            None => choice.sources.push(artifact),
+    let index_by_key: BTreeMap<_, usize> = selection.artifacts.iter().map(key).zip(0..).collect();
+    for artifact in matches {
+        match index_by_key.get(&key(&artifact)) {
+            Some(index) => selection.artifacts[*index].locks.extend(artifact.locks),
+            None => selection.artifacts.push(artifact),
         }
     }
-    if !lacking.is_empty() && (!request.partial || choice.sources.is_empty()) {
-        return Err(locked::missing_packages_error(&lacking, request.kept));
+    if !missing_packages.is_empty() && (!request.partial || selection.artifacts.is_empty()) {
+        return Err(locked::missing_packages_error(&missing_packages, request.kept));
     }
-    choice.left_out.extend(lacking.iter().map(|(package, _)| package.name.to_string()));
+    selection
+        .omitted_names
+        .extend(missing_packages.iter().map(|(package, _)| package.name.to_string()));
     Ok(())
 }
 
@@ -305,9 +320,10 @@ fn member_away_error(
     MissingMember { id, name, reason }: &MissingMember,
     has_nothing: bool,
 ) -> KeepError {
-    let or = if has_nothing { "" } else { ", or export what the others have with --partial" };
+    let alternative =
+        if has_nothing { "" } else { ", or export what the others have with --partial" };
     KeepError::MemberAway(format!(
-        "member {id} ({name}) does not answer, and may have a part of the export: {reason}; try again when it is back{or}"
+        "member {id} ({name}) does not answer, and may have a part of the export: {reason}; try again when it is back{alternative}"
     ))
 }
 
@@ -320,22 +336,22 @@ fn can_export_partially(artifact: &Artifact) -> bool {
 }
 
 fn incomplete_error(artifact: &Artifact, kind: RecordKind) -> KeepError {
-    let missing = artifact.files.iter().find_map(|file| Some((&file.name, file.fault()?)));
-    let lacks = match (missing.filter(|_| artifact.is_listed), kind.shape()) {
-        (Some((name, why)), _) => format!("{name}, which {}", why.cause()),
+    let missing_file = artifact.files.iter().find_map(|file| Some((&file.name, file.fault()?)));
+    let missing_part = match (missing_file.filter(|_| artifact.is_listed), kind.shape()) {
+        (Some((name, reason)), _) => format!("{name}, which {}", reason.cause()),
         (None, ArtifactShape::Model) => "the list of its files".to_owned(),
         (None, ArtifactShape::Image) => "a manifest".to_owned(),
         (None, ArtifactShape::Package) => "its index page".to_owned(),
     };
-    let or = if can_export_partially(artifact) {
+    let alternative = if can_export_partially(artifact) {
         ", or export what is stored with --partial"
     } else {
         ""
     };
     let name = artifact.versioned_name();
-    let fetch =
+    let command =
         if artifact.route.settings.offline || artifact.is_own_model() { "import" } else { "warm" };
     let is_kept = artifact.files.iter().any(|file| file.is_kept);
     let hint = if is_kept { "" } else { ". It is not kept, so --kept leaves it out" };
-    KeepError::Conflict(format!("{name} lacks {lacks}; {fetch} it{or}{hint}"))
+    KeepError::Conflict(format!("{name} lacks {missing_part}; {command} it{alternative}{hint}"))
 }

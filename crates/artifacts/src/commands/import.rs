@@ -77,12 +77,13 @@ impl Artifacts {
                 ));
             }
             self.give_main_to_new_models(&mut bundle);
-            let (mut lease, refusal) = self.lease_bundle(&wanted_paths(&bundle), request).await?;
-            let keep = request.keep.filter(|_| refusal.is_none());
-            let imported = Box::pin(self.import_with_lease(&mut lease, bundle, keep)).await;
+            let (mut lease, keep_error) =
+                self.lease_bundle(&wanted_paths(&bundle), request).await?;
+            let keep = request.keep.filter(|_| keep_error.is_none());
+            let outcome = Box::pin(self.import_with_lease(&mut lease, bundle, keep)).await;
             lease.end().await;
-            let imported = imported?;
-            refusal.map_or(Ok(imported), |error| {
+            let outcome = outcome?;
+            keep_error.map_or(Ok(outcome), |error| {
                 Err(error.prefixed_with("the bundle is imported, but not kept"))
             })
         })
@@ -93,32 +94,32 @@ impl Artifacts {
     /// error for the caller to report after the import.
     async fn lease_bundle(
         &self,
-        wanted: &[WantedPaths],
+        wanted_paths: &[WantedPaths],
         request: ImportRequest<'_>,
     ) -> Result<(CommandLease, Option<KeepError>), KeepError> {
-        let resolved = resolve(None, &self.keeps.routes(), wanted).await;
+        let resolved_paths = resolve(None, &self.keeps.routes(), wanted_paths).await;
         let files: Vec<File> =
-            resolved.into_iter().flat_map(|paths| paths.files.into_values()).collect();
-        let mut refusal = None;
+            resolved_paths.into_iter().flat_map(|paths| paths.files.into_values()).collect();
+        let mut keep_error = None;
         if request.keep.is_some() {
             match self
                 .keeps
                 .begin_lease(request.requester, LeasePhase::Storing, files.clone())
                 .await
             {
-                Err(error @ KeepError::NoRoom(_)) => refusal = Some(error),
-                leased => return Ok((leased?, None)),
+                Err(error @ KeepError::NoRoom(_)) => keep_error = Some(error),
+                lease_result => return Ok((lease_result?, None)),
             }
         }
-        let mut leased =
+        let mut lease_result =
             self.keeps.begin_lease(request.requester, LeasePhase::Unprotected, files.clone()).await;
-        if matches!(leased, Err(KeepError::NoRoom(_)))
+        if matches!(lease_result, Err(KeepError::NoRoom(_)))
             && self.forget_evicted_versions().await.is_ok()
         {
-            leased =
+            lease_result =
                 self.keeps.begin_lease(request.requester, LeasePhase::Unprotected, files).await;
         }
-        Ok((leased?, refusal))
+        Ok((lease_result?, keep_error))
     }
 
     async fn import_with_lease(
@@ -128,30 +129,32 @@ impl Artifacts {
         keep: Option<KeepTime>,
     ) -> Result<(ImportReport, KeepList), KeepError> {
         if keep.is_none() {
-            bundle.preconditions.retain(|needed| matches!(needed, Precondition::Item(_)));
+            bundle
+                .preconditions
+                .retain(|precondition| matches!(precondition, Precondition::Item(_)));
         }
         // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
         self.keeps.ledger.read().check_preconditions(&bundle.preconditions)?;
         let owner = Owner::Bundle(bundle.digest.as_str().into());
-        let storing = async {
+        let store_files = async {
             if keep.is_some() {
                 Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodies::Drop)).await?;
             }
-            let report = Box::pin(bundle.store(&lease.unfinished)).await?;
-            let resolved =
+            let report = Box::pin(bundle.store(&lease.unfinished_key)).await?;
+            let resolved_paths =
                 resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))
                     .await;
-            if let Some(missing) =
-                keep.and_then(|_| resolved.iter().find_map(ResolvedPaths::first_missing))
+            if let Some(missing_file) =
+                keep.and_then(|_| resolved_paths.iter().find_map(ResolvedPaths::first_missing))
             {
-                return Err(KeepError::file_is_gone(missing.host_and_path().1));
+                return Err(KeepError::file_is_gone(missing_file.host_and_path().1));
             }
-            Ok((report, resolved))
+            Ok((report, resolved_paths))
         };
-        let (report, resolved) = lease.renew_during(storing).await?;
+        let (report, resolved_paths) = lease.renew_during(store_files).await?;
         let mut additions = LedgerAdditions::default();
-        let mut with_bodies = BTreeSet::new();
-        for ((site, mut record), paths) in bundle.artifacts.into_iter().zip(resolved) {
+        let mut keys_with_bodies = BTreeSet::new();
+        for ((site, mut record), paths) in bundle.artifacts.into_iter().zip(resolved_paths) {
             let locks = std::mem::take(&mut record.locks);
             let hold = keep.map(|time| hold_of(&record, owner.clone(), time));
             let addition = additions.add_record(
@@ -161,29 +164,29 @@ impl Artifacts {
                 RecordReason::Imported,
             );
             addition.files = paths.files.into_values().collect();
-            let of_locks = hold
+            let lock_additions = hold
                 .as_ref()
                 .map(|hold| lock_holds(&self.keeps.ledger.read(), &addition.item, hold, locks));
             addition.hold = hold;
-            additions.all.extend(of_locks.into_iter().flatten());
-            with_bodies.extend(paths.with_bodies);
+            additions.entries.extend(lock_additions.into_iter().flatten());
+            keys_with_bodies.extend(paths.keys_with_bodies);
             tokio::task::consume_budget().await;
         }
         additions.preconditions = bundle.preconditions;
-        Ok((report, self.commit_with_lease(lease, additions, &with_bodies).await?))
+        Ok((report, self.commit_with_lease(lease, additions, &keys_with_bodies).await?))
     }
 
     /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model
     /// otherwise.
     fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
         let ledger = self.keeps.ledger.read();
-        let tagged =
+        let tagged_models =
             bundle.artifacts.iter().filter(|(_, model)| model.is_own && !model.tags.is_empty());
-        let mut named: HashSet<_> =
-            tagged.map(|(_, model)| model.repository.to_ascii_lowercase()).collect();
+        let mut seen_names: HashSet<_> =
+            tagged_models.map(|(_, model)| model.repository.to_ascii_lowercase()).collect();
         for (site, model) in bundle.artifacts.iter_mut().filter(|(_, model)| model.is_own) {
             let mirror = MirrorId::new(model.kind.name(), &site.route().root().unwrap_or_default());
-            if named.insert(model.repository.to_ascii_lowercase())
+            if seen_names.insert(model.repository.to_ascii_lowercase())
                 && !ledger.is_own_name(&RepositoryId::new(mirror, &model.repository))
             {
                 model.tags.insert(HubRequest::MAIN.to_owned());
@@ -216,7 +219,7 @@ fn lock_holds(
     });
     let holds_longer = |owner: &Owner| {
         let mut holds = ledger.item(id).into_iter().flat_map(Item::holds);
-        holds.any(|earlier| earlier.owner == *owner && earlier.end > end)
+        holds.any(|existing_hold| existing_hold.owner == *owner && existing_hold.end > end)
     };
     let owners = locks.into_iter().map(|lock| Owner::Lock(lock.into()));
     let addition = |owner| Addition {
@@ -228,7 +231,7 @@ fn lock_holds(
 
 /// Builds the hold, the ledger entry that protects an imported version from eviction. The hold is named as `warm --keep` would name it, so
 /// that `warm --keep 0` can release it.
-fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
+fn hold_of(record: &ArtifactRecord, owner: Owner, keep_time: KeepTime) -> NewHold {
     let tag = record
         .tags
         .first()
@@ -240,7 +243,8 @@ fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
         record.repository,
         tag.unwrap_or_default()
     ));
-    let length_ms = if let KeepTime::Millis(length_ms) = time { Some(length_ms) } else { None };
+    let length_ms =
+        if let KeepTime::Millis(length_ms) = keep_time { Some(length_ms) } else { None };
     NewHold {
         owner,
         name: normalize_name(record.name()).into(),

@@ -67,9 +67,10 @@ impl Artifacts {
             route: None,
             files: std::mem::take(&mut keep.files),
         };
-        let wanted: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
-        let mut resolved = resolve(Some(&self.keeps), &self.keeps.routes(), &wanted).await;
-        for (hold, paths) in holds.iter().zip(&mut resolved) {
+        let wanted_paths: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
+        let mut resolved_paths =
+            resolve(Some(&self.keeps), &self.keeps.routes(), &wanted_paths).await;
+        for (hold, paths) in holds.iter().zip(&mut resolved_paths) {
             // Drop an imported model's branch paths that have no stored response. They need none, because the model's record resolves the
             // branch to its commit.
             if lease.is_some() && is_imported_model(&self.ledger.read(), &hold.name) {
@@ -77,7 +78,7 @@ impl Artifacts {
             }
         }
         if let Some((hold, _)) =
-            holds.iter().zip(&resolved).find(|(_, paths)| paths.files.is_empty())
+            holds.iter().zip(&resolved_paths).find(|(_, paths)| paths.files.is_empty())
         {
             return Err(KeepError::Invalid(format!(
                 "{} cannot be kept, because no route stores responses for it; only responses of origins can be kept",
@@ -92,100 +93,102 @@ impl Artifacts {
             None => self.keeps.begin_lease(requester, LeasePhase::Storing, Vec::new()).await?,
         };
         let operator = BundleOperator { host, route: None, token };
-        let kept = async {
-            if let Some(missing) =
-                resolved.iter().find_map(ResolvedPaths::first_missing).filter(|_| has_fetched)
+        let outcome = async {
+            if let Some(missing_file) =
+                resolved_paths.iter().find_map(ResolvedPaths::first_missing).filter(|_| has_fetched)
             {
-                return Err(KeepError::file_is_gone(missing.host_and_path().1));
+                return Err(KeepError::file_is_gone(missing_file.host_and_path().1));
             }
-            let (additions, with_bodies) =
-                lease.renew_during(Box::pin(self.additions_for(&operator, holds, resolved))).await;
+            let (additions, keys_with_bodies) = lease
+                .renew_during(Box::pin(self.additions_for(&operator, holds, resolved_paths)))
+                .await;
             if let Some(version) = removed_version(&self.ledger.read(), lease.id, &additions) {
                 return Err(KeepError::Conflict(format!(
                     "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
                 )));
             }
-            self.commit_with_lease(&mut lease, additions, &with_bodies).await
+            self.commit_with_lease(&mut lease, additions, &keys_with_bodies).await
         };
-        let kept = kept.await;
+        let outcome = outcome.await;
         lease.end().await;
-        kept
+        outcome
     }
 
-    /// Builds the ledger additions for the requested keeps (`holds`) and their `resolved` files. Also returns the keys of the files whose
+    /// Builds the ledger additions for the requested keeps (`holds`) and their `resolved_paths` files. Also returns the keys of the files whose
     /// bodies must be in the cache at commit time.
     async fn additions_for(
         &self,
         operator: &BundleOperator,
         holds: Vec<NewHold>,
-        resolved: Vec<ResolvedPaths>,
+        resolved_paths: Vec<ResolvedPaths>,
     ) -> (LedgerAdditions, BTreeSet<Text>) {
         let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
-        let stems = resolved.iter().flat_map(|paths| paths.files.keys()).collect();
+        let stems = resolved_paths.iter().flat_map(|paths| paths.files.keys()).collect();
         let records = self.describe(operator, names, &stems).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
             Vec::new()
         });
         let mut additions = LedgerAdditions::default();
-        let mut with_bodies = BTreeSet::new();
-        for (hold, paths) in holds.into_iter().zip(resolved) {
-            let as_paths = ItemId::Paths(hold.name.clone());
-            let (item, takes_over) = match version_of(&mut additions, &hold.name, &paths) {
+        let mut keys_with_bodies = BTreeSet::new();
+        for (hold, paths) in holds.into_iter().zip(resolved_paths) {
+            let paths_item = ItemId::Paths(hold.name.clone());
+            let (item, replaced_item) = match version_of(&mut additions, &hold.name, &paths) {
                 Some(version) => {
-                    (version, Some(as_paths).filter(|id| self.ledger.read().item(id).is_some()))
+                    (version, Some(paths_item).filter(|id| self.ledger.read().item(id).is_some()))
                 }
-                None => (as_paths, None),
+                None => (paths_item, None),
             };
-            if let Some(place) = paths.places.first() {
-                additions.add_route(place.route());
+            if let Some(path) = paths.requested_paths.first() {
+                additions.add_route(path.route());
             }
-            with_bodies.extend(paths.with_bodies);
-            additions.all.push(Addition {
+            keys_with_bodies.extend(paths.keys_with_bodies);
+            additions.entries.push(Addition {
                 files: paths.files.into_values().collect(),
                 hold: Some(hold),
-                takes_over,
+                takes_over: replaced_item,
                 ..Addition::to(item)
             });
         }
         for (route, record) in records {
             additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
         }
-        (additions, with_bodies)
+        (additions, keys_with_bodies)
     }
 
     /// Finishes a command that adds files: ensures that the files are stored and replicated, and commits `additions` to the ledger.
-    /// `with_bodies` has the keys of the files whose bodies must be in the cache. Returns the created keeps.
+    /// `keys_with_bodies` has the keys of the files whose bodies must be in the cache. Returns the created keeps.
     pub(super) async fn commit_with_lease(
         &self,
         lease: &mut CommandLease,
         additions: LedgerAdditions,
-        with_bodies: &BTreeSet<Text>,
+        keys_with_bodies: &BTreeSet<Text>,
     ) -> Result<KeepList, KeepError> {
-        let files: Vec<&File> = additions.all.iter().flat_map(|addition| &addition.files).collect();
+        let files: Vec<&File> =
+            additions.entries.iter().flat_map(|addition| &addition.files).collect();
         let shortages = lease
             .renew_during(self.keeps.lease_and_replicate(
                 lease,
                 &files,
-                &with_bodies.iter().collect(),
+                &keys_with_bodies.iter().collect(),
             ))
             .await?;
         let holds = || {
             additions
-                .all
+                .entries
                 .iter()
                 .filter_map(|addition| Some((addition.hold.as_ref()?, &addition.files)))
         };
-        let made: Vec<_> = holds()
+        let new_keeps: Vec<_> = holds()
             .map(|(hold, files)| (hold.name.clone(), shortages.worst(files.iter())))
             .collect();
         let mut time_ms = now_ms();
         if holds().any(|(hold, _)| hold.length_ms.is_some()) {
-            let clocks = self.ledger.member_clocks_ms().await;
-            time_ms = clocks.get(clocks.len() / 2).copied().unwrap_or(time_ms);
+            let clocks_ms = self.ledger.member_clocks_ms().await;
+            time_ms = clocks_ms.get(clocks_ms.len() / 2).copied().unwrap_or(time_ms);
         }
         lease.commit(time_ms, additions.into_command()).await?;
         self.keeps.update_shortages().await;
-        let keeps = made.into_iter().filter_map(|(name, shortage)| {
+        let keeps = new_keeps.into_iter().filter_map(|(name, shortage)| {
             Some(KeepSummary { shortage, ..self.keeps.find(&name)? })
         });
         Ok(KeepList { keeps: keeps.collect() })
@@ -200,12 +203,13 @@ fn removed_version<'a>(
     additions: &'a LedgerAdditions,
 ) -> Option<&'a ItemId> {
     let lease = ledger.leases().get(&lease)?;
-    let recorded = additions.all.iter().filter(|addition| !addition.records.is_empty());
-    let recorded: BTreeSet<_> = recorded.map(|addition| &addition.item).collect();
+    let recorded_items = additions.entries.iter().filter(|addition| !addition.records.is_empty());
+    let recorded_items: BTreeSet<_> = recorded_items.map(|addition| &addition.item).collect();
     let is_removed = |file: &File| file.role == FileRole::Distinct && lease.withholds(file);
-    let mut versions = additions.all.iter().filter(|addition| addition.item.repository().is_some());
+    let mut versions =
+        additions.entries.iter().filter(|addition| addition.item.repository().is_some());
     let removed = versions.find(|addition| {
-        !recorded.contains(&addition.item) && addition.files.iter().any(is_removed)
+        !recorded_items.contains(&addition.item) && addition.files.iter().any(is_removed)
     })?;
     Some(&removed.item)
 }
@@ -241,9 +245,10 @@ fn version_of(
 ) -> Option<ItemId> {
     let name: ArtifactName = name.parse().ok()?;
     let kind = RecordKind::of(name.kind.about().name)?;
-    let mut places = paths.places.iter().filter(|place| place.route().preset() == Some(name.kind));
-    let (route, repository) = places.find_map(|place| {
-        Some((place.route(), place.repository().filter(|repository| name.selects(repository))?))
+    let mut mirror_paths =
+        paths.requested_paths.iter().filter(|path| path.route().preset() == Some(name.kind));
+    let (route, repository) = mirror_paths.find_map(|path| {
+        Some((path.route(), path.repository().filter(|repository| name.selects(repository))?))
     })?;
     Some(additions.register_version(route, kind, &repository, name.version.as_ref()?))
 }

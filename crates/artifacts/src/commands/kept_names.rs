@@ -23,23 +23,23 @@ pub struct KeptNames {
 }
 
 impl KeptNames {
-    pub(super) fn from_purge(state: &Ledger, forms: &[Purge], tagged_keys: &[String]) -> Self {
-        let tagged = tagged_keys.iter().map(|key| ledger::Purge::Key(key.as_str().into()));
-        let items = state.items_purged_by(forms.iter().filter_map(ledger_purge).chain(tagged));
+    pub(super) fn from_purge(state: &Ledger, purges: &[Purge], tagged_keys: &[String]) -> Self {
+        let key_purges = tagged_keys.iter().map(|key| ledger::Purge::Key(key.as_str().into()));
+        let items = state.items_purged_by(purges.iter().filter_map(ledger_purge).chain(key_purges));
         Self::from_items(state, items.iter())
     }
 
-    pub(super) fn from_removal(state: &Ledger, removal: &Removal) -> Self {
+    pub(super) fn from_removal(ledger: &Ledger, removal: &Removal) -> Self {
         let versions =
-            removal.repositories.iter().flat_map(|name| state.versions(name)).map(|(id, _)| id);
-        let released = removal.holds.iter().map(|selector| match selector {
+            removal.repositories.iter().flat_map(|name| ledger.versions(name)).map(|(id, _)| id);
+        let released_items = removal.holds.iter().map(|selector| match selector {
             HoldSelector::Item(id) | HoldSelector::One(id, _) => id,
         });
-        Self::from_items(state, removal.items.iter().chain(versions).chain(released))
+        Self::from_items(ledger, removal.items.iter().chain(versions).chain(released_items))
     }
 
-    fn from_items<'a>(state: &Ledger, items: impl Iterator<Item = &'a ItemId>) -> Self {
-        let holds = items.filter_map(|id| state.item(id)?.holds().next());
+    fn from_items<'a>(ledger: &Ledger, items: impl Iterator<Item = &'a ItemId>) -> Self {
+        let holds = items.filter_map(|id| ledger.item(id)?.holds().next());
         Self::from_names(holds.map(|hold| hold.name.to_string()).collect())
     }
 
@@ -61,10 +61,10 @@ impl KeptNames {
     /// Merges in the artifacts affected by another purge. `total` may overcount, because duplicates are detected only among the listed
     /// `names`.
     pub fn merge(&mut self, other: Self) {
-        let unnamed = self.unnamed().saturating_add(other.unnamed());
+        let unlisted_count = self.unnamed().saturating_add(other.unnamed());
         self.names.extend(other.names);
         *self = Self::from_names(std::mem::take(&mut self.names));
-        self.total = self.total.saturating_add(unnamed);
+        self.total = self.total.saturating_add(unlisted_count);
     }
 }
 

@@ -10,71 +10,76 @@ use crate::lock::{LockedPackage, OfferedFile, WheelGap};
 /// Maximum number of packages listed in an error message.
 const MAX_NAMES_IN_ERROR: usize = 10;
 
-/// Matches lock file packages against the `stored` versions. Returns the matching versions, reduced to the needed files, and the unmatched
+/// Matches lock file packages against the `stored_artifacts` versions. Returns the matching versions, reduced to the needed files, and the unmatched
 /// packages, each with a reason.
 pub(super) fn select<'a>(
     packages: &'a [LockedPackage],
-    stored: &[Artifact],
+    stored_artifacts: &[Artifact],
 ) -> (Vec<Artifact>, Vec<(&'a LockedPackage, String)>) {
     let mut by_name = HashMap::<_, Vec<_>>::new();
     // Accept a version that has a record but no index page. A client with a lock file needs no index page, and the importing site generates
     // one from the record.
     let is_described = |artifact: &Artifact| artifact.is_listed || !artifact.records.is_empty();
-    for (at, artifact) in stored.iter().enumerate().filter(|(_, artifact)| is_described(artifact)) {
+    for (index, artifact) in
+        stored_artifacts.iter().enumerate().filter(|(_, artifact)| is_described(artifact))
+    {
         let version = artifact.revision.as_deref().unwrap_or_default();
         by_name
             .entry((artifact.name.kind.about().name, &artifact.name.repository))
             .or_default()
-            .push((version, at));
+            .push((version, index));
     }
-    let mut needed = BTreeMap::<usize, BTreeSet<usize>>::new();
+    let mut needed_files = BTreeMap::<usize, BTreeSet<usize>>::new();
     let mut locks = BTreeMap::<usize, BTreeSet<String>>::new();
-    let mut lacking = Vec::new();
+    let mut missing_packages = Vec::new();
     for package in packages {
-        let found = by_name.get(&(package.name.kind.about().name, &package.name.repository));
-        let found = found.map_or(&[][..], Vec::as_slice);
-        let mut fault = Some("is not stored".to_owned());
-        for version in package.versions_among(found.iter().map(|(version, _)| *version)) {
+        let candidates = by_name.get(&(package.name.kind.about().name, &package.name.repository));
+        let candidates = candidates.map_or(&[][..], Vec::as_slice);
+        let mut failure = Some("is not stored".to_owned());
+        for version in package.versions_among(candidates.iter().map(|(version, _)| *version)) {
             // Export the version from every mirror that has it, because the node does not know which mirror the clients use.
-            for (_, at) in found.iter().filter(|(stored_version, _)| *stored_version == version) {
-                match needed_file_indices(package, &stored[*at]) {
+            for (_, index) in
+                candidates.iter().filter(|(stored_version, _)| *stored_version == version)
+            {
+                match needed_file_indices(package, &stored_artifacts[*index]) {
                     Ok(files) => {
-                        needed.entry(*at).or_default().extend(files);
-                        locks.entry(*at).or_default().insert(package.lock.clone());
-                        fault = None;
+                        needed_files.entry(*index).or_default().extend(files);
+                        locks.entry(*index).or_default().insert(package.lock.clone());
+                        failure = None;
                     }
-                    Err(why) => fault = fault.and(Some(why)),
+                    Err(reason) => failure = failure.and(Some(reason)),
                 }
             }
-            if fault.is_none() {
+            if failure.is_none() {
                 break;
             }
         }
-        lacking.extend(fault.map(|why| (package, why)));
+        missing_packages.extend(failure.map(|reason| (package, reason)));
     }
-    let narrowed = needed.into_iter().map(|(at, files)| {
-        let mut artifact = stored[at].clone();
-        artifact.files = files.into_iter().map(|file| stored[at].files[file].clone()).collect();
-        artifact.locks = locks.remove(&at).unwrap_or_default();
+    let selected_artifacts = needed_files.into_iter().map(|(index, files)| {
+        let mut artifact = stored_artifacts[index].clone();
+        artifact.files =
+            files.into_iter().map(|file| stored_artifacts[index].files[file].clone()).collect();
+        artifact.locks = locks.remove(&index).unwrap_or_default();
         artifact
     });
-    (narrowed.collect(), lacking)
+    (selected_artifacts.collect(), missing_packages)
 }
 
 pub(super) fn missing_packages_error(
-    lacking: &[(&LockedPackage, String)],
+    missing_packages: &[(&LockedPackage, String)],
     needs_keeps: bool,
 ) -> KeepError {
-    let (lacks, warm) =
+    let (verb, command) =
         if needs_keeps { ("lacks or does not keep", "warm --keep") } else { ("lacks", "warm") };
-    let named = lacking
+    let descriptions = missing_packages
         .iter()
         .take(MAX_NAMES_IN_ERROR)
-        .map(|(package, why)| format!("{} {why}", package.name));
+        .map(|(package, reason)| format!("{} {reason}", package.name));
     let detail = format!(
-        "the node {lacks} {} of the lock's packages: {}. Run {warm} with the same --file, --platform and --python, or export the others with --partial",
-        lacking.len(),
-        named.collect::<Vec<_>>().join(", "),
+        "the node {verb} {} of the lock's packages: {}. Run {command} with the same --file, --platform and --python, or export the others with --partial",
+        missing_packages.len(),
+        descriptions.collect::<Vec<_>>().join(", "),
     );
     KeepError::Conflict(detail)
 }
@@ -83,57 +88,60 @@ pub(super) fn missing_packages_error(
 /// built, so they cannot be checked during selection. Returns warnings about target platforms that get no wheel.
 pub(super) fn verify(
     packages: &[LockedPackage],
-    left_out: &[String],
+    omitted_names: &[String],
     records: &[ArtifactRecord],
 ) -> Result<Vec<String>, KeepError> {
-    let mut gaps = Vec::new();
+    let mut wheel_gaps = Vec::new();
     let mut by_name = HashMap::<_, Vec<_>>::new();
     for record in records {
         by_name.entry((record.kind.name(), &record.repository)).or_default().push(record);
     }
-    let left_out: BTreeSet<_> = left_out.iter().collect();
-    for package in packages.iter().filter(|package| !left_out.contains(&package.name.to_string())) {
-        let found = by_name.get(&(package.name.kind.about().name, &package.name.repository));
-        let found = || found.into_iter().flatten();
-        let versions = package.versions_among(found().map(|record| &*record.version));
-        let files = found()
+    let omitted_names: BTreeSet<_> = omitted_names.iter().collect();
+    for package in
+        packages.iter().filter(|package| !omitted_names.contains(&package.name.to_string()))
+    {
+        let package_records =
+            by_name.get(&(package.name.kind.about().name, &package.name.repository));
+        let package_records = || package_records.into_iter().flatten();
+        let versions = package.versions_among(package_records().map(|record| &*record.version));
+        let files = package_records()
             .filter(|record| versions.contains(&&*record.version))
             .flat_map(|record| &record.files);
         let files: Vec<OfferedFile<'_>> =
             files.map(|file| (&*file.name, Some(&file.digest))).collect();
         package
             .choose(&files)
-            .map_err(|why| KeepError::Conflict(format!("{} {why}", package.name)))?;
+            .map_err(|reason| KeepError::Conflict(format!("{} {reason}", package.name)))?;
         let names: Vec<_> = files.iter().map(|(name, _)| *name).collect();
-        gaps.extend(package.find_wheel_gap(&names));
+        wheel_gaps.extend(package.find_wheel_gap(&names));
     }
-    Ok(WheelGap::warnings(&gaps))
+    Ok(WheelGap::warnings(&wheel_gaps))
 }
 
 /// Returns the indices in `stored.files` of the files that `package` needs. Fails if a required file is not stored.
-fn needed_file_indices(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, String> {
-    let offered: Vec<_> =
-        stored.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();
-    stored_positions(package, &offered, |at| stored.files[at].missing.is_none())
+fn needed_file_indices(package: &LockedPackage, artifact: &Artifact) -> Result<Vec<usize>, String> {
+    let offered_files: Vec<_> =
+        artifact.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();
+    stored_positions(package, &offered_files, |index| artifact.files[index].missing.is_none())
 }
 
 fn stored_positions(
     package: &LockedPackage,
-    offered: &[OfferedFile<'_>],
+    offered_files: &[OfferedFile<'_>],
     is_stored: impl Fn(usize) -> bool,
 ) -> Result<Vec<usize>, String> {
-    let is_chosen = package.choose(offered)?;
-    let chosen = (0..offered.len()).filter(|at| is_chosen[*at]);
-    let names: Vec<_> = chosen.clone().map(|at| offered[at].0).collect();
-    let mut positions = Vec::new();
-    for (at, name) in chosen.zip(&names) {
-        if is_stored(at) {
-            positions.push(at);
+    let is_chosen = package.choose(offered_files)?;
+    let chosen_indices = (0..offered_files.len()).filter(|index| is_chosen[*index]);
+    let names: Vec<_> = chosen_indices.clone().map(|index| offered_files[index].0).collect();
+    let mut stored_indices = Vec::new();
+    for (index, name) in chosen_indices.zip(&names) {
+        if is_stored(index) {
+            stored_indices.push(index);
         } else if !package.is_optional(name, &names) {
             return Err(format!("lacks {name}"));
         }
     }
-    Ok(positions)
+    Ok(stored_indices)
 }
 
 #[cfg(test)]

@@ -15,36 +15,28 @@ const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..40;
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
 impl Artifacts {
-    /// Parses the user's input `typed` as an artifact name, or as a name prefix if `is_beginning` is set. An artifact name starts with the
+    /// Parses the user's input `input` as an artifact name, or as a name prefix if `is_prefix` is set. An artifact name starts with the
     /// kind of a configured mirror, such as `npm:`. Any other input is an ordinary object key, and yields `None`.
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
-    pub fn name_in(
-        &self,
-        typed: &str,
-        is_beginning: bool,
-    ) -> Result<Option<ArtifactName>, KeepError> {
-        let kind = typed
+    pub fn name_in(&self, input: &str, is_prefix: bool) -> Result<Option<ArtifactName>, KeepError> {
+        let kind = input
             .split_once(':')
             .and_then(|(kind, _)| ArtifactName::beginning(&format!("{kind}:")).ok());
         let kinds = self.keeps.proxy().map(|proxy| proxy.routes.load().kinds()).unwrap_or_default();
         if !kind.is_some_and(|name| kinds.contains(&name.kind)) {
             return Ok(None);
         }
-        let name = if is_beginning { ArtifactName::beginning(typed) } else { typed.parse() };
+        let name = if is_prefix { ArtifactName::beginning(input) } else { input.parse() };
         name.map(Some).map_err(|error| KeepError::Invalid(error.to_string()))
     }
 
-    /// Parses `typed` as an artifact name, or as a name prefix if `is_beginning` is set. Fails if the name is malformed or the node has no
+    /// Parses `input` as an artifact name, or as a name prefix if `is_prefix` is set. Fails if the name is malformed or the node has no
     /// mirror of its kind.
-    pub fn required_name(
-        &self,
-        typed: &str,
-        is_beginning: bool,
-    ) -> Result<ArtifactName, KeepError> {
-        self.name_in(typed, is_beginning)?.ok_or_else(|| {
-            KeepError::Invalid(match ArtifactName::beginning(typed) {
+    pub fn required_name(&self, input: &str, is_prefix: bool) -> Result<ArtifactName, KeepError> {
+        self.name_in(input, is_prefix)?.ok_or_else(|| {
+            KeepError::Invalid(match ArtifactName::beginning(input) {
                 Ok(name) => format!(
                     "the node has no {0} mirror; start it with --mirror {0}",
                     name.kind.about().name
@@ -65,11 +57,11 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<FoundArtifacts, KeepError>> {
         Box::pin(async move {
             let name = name.clone();
-            let finding = self.with_inventory(move |inventory| {
-                let mut found = Vec::new();
-                inventory.each(&name, |artifact| found.push(artifact)).map(|()| found)
+            let search = self.with_inventory(move |inventory| {
+                let mut matches = Vec::new();
+                inventory.each(&name, |artifact| matches.push(artifact)).map(|()| matches)
             });
-            Ok(finding.await?)
+            Ok(search.await?)
         })
     }
 
@@ -83,20 +75,20 @@ impl Artifacts {
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Result<ArtifactName, KeepError>> {
         Box::pin(async move {
-            let typed = name.version.as_deref().unwrap_or_default();
-            let digits = digits_of(typed);
-            let is_short = ABBREVIATION_DIGITS.contains(&digits.len())
-                && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-            if !is_short || !name.kind.has_blobs() {
+            let version = name.version.as_deref().unwrap_or_default();
+            let hex = digits_of(version);
+            let is_abbreviated = ABBREVIATION_DIGITS.contains(&hex.len())
+                && hex.bytes().all(|byte| byte.is_ascii_hexdigit());
+            if !is_abbreviated || !name.kind.has_blobs() {
                 return Ok(name.clone());
             }
-            let (found, _) = self.find(&ArtifactName { version: None, ..name.clone() }).await?;
-            if found.iter().flat_map(|artifact| &artifact.pointers).any(|tag| tag == typed) {
+            let (artifacts, _) = self.find(&ArtifactName { version: None, ..name.clone() }).await?;
+            if artifacts.iter().flat_map(|artifact| &artifact.pointers).any(|tag| tag == version) {
                 return Ok(name.clone());
             }
             expand_abbreviation(
                 name,
-                found.iter().filter_map(|artifact| artifact.revision.as_deref()),
+                artifacts.iter().filter_map(|artifact| artifact.revision.as_deref()),
             )
         })
     }
@@ -105,7 +97,7 @@ impl Artifacts {
     pub(super) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
         let Some(search) = AliasSearch::for_artifacts(&artifacts) else { return artifacts };
         match self.with_inventory(move |inventory| search.run(inventory)).await {
-            Ok((found, _)) => found.add_to(&mut artifacts),
+            Ok((aliases, _)) => aliases.add_to(&mut artifacts),
             Err(error) => {
                 tracing::warn!(%error, "the export lacks the former names of its models; export them by those names too");
             }
@@ -113,30 +105,31 @@ impl Artifacts {
         artifacts
     }
 
-    /// Finds the artifacts that match the user's input `typed`. Also returns the members that did not respond.
+    /// Finds the artifacts that match the user's input `input`. Also returns the members that did not respond.
     ///
     /// If no repository has exactly the typed name, the input is treated as a prefix. If the input names a repository but no version, the
     /// versions that satisfy `is_preferred` are returned, or all versions if none does.
     pub(super) async fn select(
         &self,
-        typed: &str,
+        input: &str,
         is_preferred: fn(&Artifact) -> bool,
     ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
-        let beginning = self.required_name(typed, true)?;
-        let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
-        let (mut found, mut missing) = match &whole {
+        let prefix = self.required_name(input, true)?;
+        let exact_name =
+            input.parse::<ArtifactName>().ok().filter(|_| !input.ends_with(['/', '-']));
+        let (mut matches, mut missing_members) = match &exact_name {
             Some(name) => self.find(name).await?,
             None => Default::default(),
         };
-        if beginning.version.is_none() && found.iter().any(is_preferred) {
-            found.retain(is_preferred);
+        if prefix.version.is_none() && matches.iter().any(is_preferred) {
+            matches.retain(is_preferred);
         }
         // Fall back to prefix matching only if all members responded, because an unreachable member may have a repository with the exact
         // name.
-        if found.is_empty() && missing.is_empty() && beginning.is_beginning {
-            (found, missing) = self.find(&beginning).await?;
+        if matches.is_empty() && missing_members.is_empty() && prefix.is_beginning {
+            (matches, missing_members) = self.find(&prefix).await?;
         }
-        Ok((found, missing))
+        Ok((matches, missing_members))
     }
 }
 
@@ -148,16 +141,16 @@ fn expand_abbreviation<'a>(
     name: &ArtifactName,
     revisions: impl Iterator<Item = &'a str>,
 ) -> Result<ArtifactName, KeepError> {
-    let digits = digits_of(name.version.as_deref().unwrap_or_default());
-    let fitting: BTreeSet<_> =
-        revisions.filter(|revision| digits_of(revision).starts_with(digits)).collect();
-    let fitting: Vec<_> = fitting.into_iter().collect();
-    match fitting[..] {
+    let hex = digits_of(name.version.as_deref().unwrap_or_default());
+    let matches: BTreeSet<_> =
+        revisions.filter(|revision| digits_of(revision).starts_with(hex)).collect();
+    let matches: Vec<_> = matches.into_iter().collect();
+    match matches[..] {
         [] => Ok(name.clone()),
-        [only] => Ok(ArtifactName { version: Some(only.to_owned()), ..name.clone() }),
+        [only_match] => Ok(ArtifactName { version: Some(only_match.to_owned()), ..name.clone() }),
         _ => Err(KeepError::Conflict(format!(
             "{name} is ambiguous; name one of these versions: {}",
-            fitting.join(", ")
+            matches.join(", ")
         ))),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
 /// The entries that one command adds to the ledger.
 #[derive(Debug, Default)]
 pub(crate) struct LedgerAdditions {
-    pub(crate) all: Vec<Addition>,
+    pub(crate) entries: Vec<Addition>,
     pub(crate) preconditions: Vec<Precondition>,
     addresses: BTreeSet<(MirrorId, Address)>,
     /// The ledger position when this command added its first record, or `None` before that. New records are merged with existing ones, so
@@ -52,15 +52,15 @@ impl Artifacts {
         Box::pin(async move {
             self.ledger.require_current().await?;
             let records = self.describe(operator, names, &BTreeSet::new()).await?;
-            let wanted: Vec<_> = records
+            let wanted_paths: Vec<_> = records
                 .iter()
                 .map(|(route, record)| {
                     paths_of(route, &operator.host, record, |file| !file.is_omitted)
                 })
                 .collect();
-            let resolved = resolve(None, &self.keeps.routes(), &wanted).await;
+            let resolved_paths = resolve(None, &self.keeps.routes(), &wanted_paths).await;
             let mut additions = LedgerAdditions::default();
-            for ((route, record), paths) in records.into_iter().zip(resolved) {
+            for ((route, record), paths) in records.into_iter().zip(resolved_paths) {
                 additions
                     .add_record(&self.ledger.read(), &route, record, RecordReason::Chosen)
                     .files = paths.files.into_values().collect();
@@ -76,7 +76,7 @@ impl Artifacts {
         additions: LedgerAdditions,
         requester: &Requester,
     ) -> Result<(), KeepError> {
-        if !additions.all.is_empty() {
+        if !additions.entries.is_empty() {
             self.ledger
                 .commit(requester.stamp(now_ms()), Action::Commit(None, additions.into_command()))
                 .await?;
@@ -86,42 +86,43 @@ impl Artifacts {
 
     /// Builds the records (file lists and metadata) of the stored versions that match `names`.
     ///
-    /// `wanted` has the keys of the files that the command selected. A model's file is marked as deliberately omitted if it is neither
-    /// selected nor kept (protected from eviction). If `wanted` has no file of a model, all stored files of that model count as selected.
+    /// `selected_keys` has the keys of the files that the command selected. A model's file is marked as deliberately omitted if it is neither
+    /// selected nor kept (protected from eviction). If `selected_keys` has no file of a model, all stored files of that model count as selected.
     pub(crate) async fn describe(
         &self,
         operator: &BundleOperator,
         names: Vec<ArtifactName>,
-        wanted: &BTreeSet<&Text>,
+        selected_keys: &BTreeSet<&Text>,
     ) -> Result<Vec<RoutedRecord>, KeepError> {
         let Some(proxy) = self.keeps.proxy().filter(|_| !names.is_empty()) else {
             return Ok(Vec::new());
         };
         let mut reader = ArtifactReader::new(proxy, operator);
         let mut records = Vec::new();
-        for mut stored in self.find_all(names).await? {
-            let is_wanted = |path: &str| {
-                KeepablePath::below(&stored.route, path)
-                    .is_some_and(|place| wanted.contains(&Text::from(place.stem())))
+        for mut artifact in self.find_all(names).await? {
+            let is_selected = |path: &str| {
+                KeepablePath::below(&artifact.route, path).is_some_and(|keepable_path| {
+                    selected_keys.contains(&Text::from(keepable_path.stem()))
+                })
             };
-            for file in stored
+            for file in artifact
                 .files
                 .iter_mut()
-                .filter(|file| file.missing.is_some() && stored.name.kind.is_hub())
+                .filter(|file| file.missing.is_some() && artifact.name.kind.is_hub())
             {
-                if !file.is_kept && !is_wanted(&file.path) {
+                if !file.is_kept && !is_selected(&file.path) {
                     file.missing = Some(MissingReason::NotChosen);
                 }
             }
-            match reader.build_records(&stored).await {
-                Ok(described) => {
-                    for mut record in described {
-                        omit_pulled_files(&mut record, &stored, is_wanted);
-                        records.push((stored.route.clone(), record));
+            match reader.build_records(&artifact).await {
+                Ok(new_records) => {
+                    for mut record in new_records {
+                        omit_pulled_files(&mut record, &artifact, is_selected);
+                        records.push((artifact.route.clone(), record));
                     }
                 }
                 Err(error) => {
-                    tracing::info!(name = %stored.versioned_name(), %error, "it gets no record, so only its stored lists describe it");
+                    tracing::info!(name = %artifact.versioned_name(), %error, "it gets no record, so only its stored lists describe it");
                 }
             }
         }
@@ -131,36 +132,39 @@ impl Artifacts {
     /// Finds the stored versions that match `names` and whose file lists are known. Scans the cache keys once per mirror kind.
     async fn find_all(&self, names: Vec<ArtifactName>) -> Result<Vec<Artifact>, KeepError> {
         let listing = self.with_inventory(move |inventory| {
-            let mut found = Vec::new();
+            let mut matches = Vec::new();
             for kind in
                 PRESETS.into_iter().filter(|kind| RecordKind::of(kind.about().name).is_some())
             {
                 let key = |repository: &str| {
                     kind.short_name(repository).unwrap_or(repository).to_ascii_lowercase()
                 };
-                let mut wanted = HashMap::<_, Vec<_>>::new();
+                let mut names_by_repository = HashMap::<_, Vec<_>>::new();
                 let mut scope = None;
                 for name in names.iter().filter(|name| name.kind == kind) {
-                    wanted.entry(key(&name.repository)).or_default().push(name);
+                    names_by_repository.entry(key(&name.repository)).or_default().push(name);
                     scope =
                         Some(if scope.is_some() { ArtifactName::all(kind) } else { name.clone() });
                 }
                 let Some(scope) = scope else { continue };
-                let is_wanted = |repository: &str| wanted.contains_key(&key(repository));
+                let is_wanted =
+                    |repository: &str| names_by_repository.contains_key(&key(repository));
                 let mut inventory = inventory;
                 inventory.is_wanted = &is_wanted;
                 inventory.each(&scope, |artifact| {
-                    let mut names =
-                        wanted.get(&key(&artifact.name.repository)).into_iter().flatten();
+                    let mut names = names_by_repository
+                        .get(&key(&artifact.name.repository))
+                        .into_iter()
+                        .flatten();
                     if artifact.is_listed
                         && artifact.stored_bytes() > 0
                         && names.any(|name| name.version == artifact.revision)
                     {
-                        found.push(artifact);
+                        matches.push(artifact);
                     }
                 })?;
             }
-            Ok(found)
+            Ok(matches)
         });
         Ok(listing.await?.0)
     }
@@ -177,7 +181,7 @@ impl LedgerAdditions {
         reason: RecordReason,
     ) -> &mut Addition {
         let item = self.register_version(route, record.kind, &record.repository, &record.version);
-        let own_tags = std::mem::take(&mut record.tags).into_iter().map(|tag| (tag, None));
+        let version_tags = std::mem::take(&mut record.tags).into_iter().map(|tag| (tag, None));
         let signatures = std::mem::take(&mut record.signatures)
             .into_iter()
             .map(|(tag, digest)| (tag, Some(digest)));
@@ -186,19 +190,18 @@ impl LedgerAdditions {
             let keys = paths
                 .iter()
                 .filter_map(|path| KeepablePath::below(route, path))
-                .map(|place| place.stem().into())
+                .map(|keepable_path| keepable_path.stem().into())
                 .collect();
             NewTag { name: name.into(), signature: signature.map(Text::from), keys }
         };
-        let tags = own_tags.chain(signatures).map(tag).collect();
+        let tags = version_tags.chain(signatures).map(tag).collect();
         self.as_of.get_or_insert_with(|| ledger.position().clone());
-        if let Some(earlier) = ledger
-            .item(&item)
-            .and_then(|item| item.records().find(|earlier| earlier.index == record.index))
-        {
-            record.extend(&earlier);
+        if let Some(existing_record) = ledger.item(&item).and_then(|item| {
+            item.records().find(|existing_record| existing_record.index == record.index)
+        }) {
+            record.extend(&existing_record);
         }
-        self.all.push_mut(Addition {
+        self.entries.push_mut(Addition {
             records: vec![Record::new(&record, reason)],
             tags,
             ..Addition::to(item)
@@ -225,7 +228,7 @@ impl LedgerAdditions {
 
     pub(crate) fn into_command(self) -> Command {
         Command::Add {
-            additions: self.all,
+            additions: self.entries,
             as_of: self.as_of.unwrap_or_default(),
             addresses: self.addresses.into_iter().collect(),
             preconditions: self.preconditions,
@@ -233,26 +236,26 @@ impl LedgerAdditions {
     }
 }
 
-/// Marks a model's files as deliberately omitted, except those that `is_wanted` selects or that are kept (protected from eviction). The
+/// Marks a model's files as deliberately omitted, except those that `is_selected` selects or that are kept (protected from eviction). The
 /// marked files may be cached because a client pulled them. Without the mark, their eviction would make the model look incomplete. Does
-/// nothing if `is_wanted` selects no file.
+/// nothing if `is_selected` selects no file.
 fn omit_pulled_files(
     record: &mut ArtifactRecord,
-    stored: &Artifact,
-    is_wanted: impl Fn(&str) -> bool,
+    artifact: &Artifact,
+    is_selected: impl Fn(&str) -> bool,
 ) {
-    if !stored.name.kind.is_hub() {
+    if !artifact.name.kind.is_hub() {
         return;
     }
-    let wanted = record.files.iter().filter(|file| is_wanted(&record.path_of(file)));
-    let mut chosen: BTreeSet<_> = wanted.map(|file| file.name.clone()).collect();
-    if chosen.is_empty() {
+    let selected_files = record.files.iter().filter(|file| is_selected(&record.path_of(file)));
+    let mut chosen_names: BTreeSet<_> = selected_files.map(|file| file.name.clone()).collect();
+    if chosen_names.is_empty() {
         return;
     }
-    let kept = stored.files.iter().filter(|file| file.is_kept || is_wanted(&file.path));
-    chosen.extend(kept.map(|file| file.name.clone()));
+    let kept_files = artifact.files.iter().filter(|file| file.is_kept || is_selected(&file.path));
+    chosen_names.extend(kept_files.map(|file| file.name.clone()));
     for file in &mut record.files {
-        file.is_omitted |= !chosen.contains(&file.name);
+        file.is_omitted |= !chosen_names.contains(&file.name);
     }
 }
 
@@ -264,7 +267,7 @@ pub(super) fn paths_of(
     is_stored: fn(&RecordedFile) -> bool,
 ) -> WantedPaths {
     let rules = record.kind.rules();
-    let at = |path: String| WantedFile {
+    let file_at = |path: String| WantedFile {
         path: format!("{}{path}", route.settings.path),
         ..WantedFile::default()
     };
@@ -272,17 +275,17 @@ pub(super) fn paths_of(
     let files = files.map(|file| WantedFile {
         digest: Some(file.digest.to_string()),
         bytes: Some(file.size),
-        ..at(record.path_of(file))
+        ..file_at(record.path_of(file))
     });
     // Include the tags' paths, although the command stores nothing under them. Once a path is kept, a 404 from the origin for that path is
     // treated as an outage.
-    let pointers = record
+    let tag_files = record
         .tags
         .iter()
         .chain(record.signatures.keys())
         .flat_map(|tag| rules.pointer_paths(&record.repository, tag))
-        .map(|path| WantedFile { is_tag: true, ..at(path) });
-    let files = files.chain(pointers).chain(rules.list_path(record).map(at)).collect();
+        .map(|path| WantedFile { is_tag: true, ..file_at(path) });
+    let files = files.chain(tag_files).chain(rules.list_path(record).map(file_at)).collect();
     WantedPaths {
         name: normalize_name(record.name()),
         host: host.to_owned(),

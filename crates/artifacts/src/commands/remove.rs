@@ -68,20 +68,20 @@ impl Artifacts {
             let has_ledger = is_soft || ledger.has_switched().await?;
             let as_of = ledger.read().position().clone();
             let name = &self.with_whole_revision(name).await?;
-            let selected = name.clone();
+            let target_name = name.clone();
             let (mut plan, mut missing_members) = self
-                .with_inventory(move |inventory| inventory.plan_removal(&selected, is_soft))
+                .with_inventory(move |inventory| inventory.plan_removal(&target_name, is_soft))
                 .await?;
             // Defer freeing the blobs while a member is unreachable, because that member may store other URLs that refer to them.
-            let unnamed_blobs = if missing_members.is_empty() {
+            let deferred_blobs = if missing_members.is_empty() {
                 BTreeSet::new()
             } else {
                 std::mem::take(&mut plan.blobs)
             };
-            let has_found = !plan.names.is_empty()
+            let has_matches = !plan.names.is_empty()
                 || !plan.artifacts.is_empty()
                 || !is_soft && !plan.records.is_empty();
-            if !has_found && !plan.candidates.is_empty() {
+            if !has_matches && !plan.candidates.is_empty() {
                 let versions = plan.candidates.join(", ");
                 return Err(KeepError::Conflict(format!(
                     "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
@@ -92,16 +92,19 @@ impl Artifacts {
             } else {
                 Removal { as_of, ..removal_of(&ledger.read(), name, &plan) }
             };
-            let kept = KeptNames::from_removal(&ledger.read(), &removal);
+            let kept_names = KeptNames::from_removal(&ledger.read(), &removal);
             // If nothing is cached, report the names from the ledger. A keep whose files never arrived still reserves their space, so it
             // must be removable.
-            let removed =
-                if has_found { removed_names(&plan) } else { item_names(&ledger.read(), &removal) };
+            let removed = if has_matches {
+                removed_names(&plan)
+            } else {
+                item_names(&ledger.read(), &removal)
+            };
             let has_items =
                 !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
             let mut may_leave_parts = false;
             if missing_members.is_empty() {
-                if !has_found && removed.is_empty() {
+                if !has_matches && removed.is_empty() {
                     return Err(KeepError::NotFound(no_match_text(name)));
                 }
             } else if has_ledger && !is_soft {
@@ -109,11 +112,12 @@ impl Artifacts {
                 let members = missing_members.drain(..).map(|member| member.id).collect();
                 removal.discards.push(self.named_discard(name, &plan.references, members));
             }
-            let mut purged = plan.objects;
+            let mut purged_count = plan.objects;
             let mut is_leased = false;
             if is_soft {
-                let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
-                stream::iter(marking)
+                let soft_purges: Vec<_> =
+                    plan.names.iter().map(|purge| self.mark_stale(purge)).collect();
+                stream::iter(soft_purges)
                     .buffer_unordered(MAX_CONCURRENT_PURGES)
                     .try_collect::<()>()
                     .await?;
@@ -122,7 +126,7 @@ impl Artifacts {
                 let effects =
                     ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
                 is_leased = effects.has_withheld;
-                purged += plan
+                purged_count += plan
                     .blobs
                     .iter()
                     .filter(|blob| effects.discards.contains(&Discard::Stem(blob.as_str().into())))
@@ -130,14 +134,14 @@ impl Artifacts {
             } else {
                 self.purge_unused(&removal.discards).await?;
             }
-            ledger.copy.unnamed_blobs.add(unnamed_blobs);
+            ledger.copy.unnamed_blobs.add(deferred_blobs);
             Ok(ArtifactRemoval {
                 removed,
-                purged,
+                purged: purged_count,
                 missing_members,
                 is_leased,
                 may_leave_parts,
-                kept,
+                kept: kept_names,
             })
         })
     }
@@ -154,9 +158,9 @@ impl Artifacts {
         Box::pin(async move {
             self.ledger.has_switched().await?;
             let name = &self.with_whole_revision(name).await?;
-            let selected = name.clone();
+            let target_name = name.clone();
             let (plan, _) = self
-                .with_inventory(move |inventory| inventory.plan_removal(&selected, false))
+                .with_inventory(move |inventory| inventory.plan_removal(&target_name, false))
                 .await?;
             let ledger = self.ledger.read();
             Ok(KeptNames::from_removal(&ledger, &removal_of(&ledger, name, &plan)))
@@ -194,13 +198,13 @@ impl Artifacts {
         &self,
         blobs: &BTreeSet<String>,
     ) -> Result<(), KeepError> {
-        let (named, missing) =
+        let (referenced_blobs, missing_members) =
             self.with_inventory(|inventory| inventory.referenced_blobs()).await?;
-        if let Some(member) = missing.into_iter().next() {
+        if let Some(member) = missing_members.into_iter().next() {
             return Err(KeepError::MemberAway(member.reason));
         }
-        let unnamed = blobs.iter().filter(|blob| !named.contains(*blob));
-        let discards = unnamed.map(|blob| Discard::Stem(blob.as_str().into())).collect();
+        let unreferenced_blobs = blobs.iter().filter(|blob| !referenced_blobs.contains(*blob));
+        let discards = unreferenced_blobs.map(|blob| Discard::Stem(blob.as_str().into())).collect();
         let command = Command::Remove(Removal { discards, ..Removal::default() });
         let stamp = Requester::default().stamp(now_ms());
         self.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
@@ -209,13 +213,17 @@ impl Artifacts {
     /// Purges the responses in `discards`, except those that the local ledger copy still refers to. Used only while the cluster has no
     /// shared ledger yet.
     async fn purge_unused(&self, discards: &[Discard]) -> Result<(), KeepError> {
-        let is_used = |what: &Purge| {
-            ledger_purge(what).is_some_and(|purge| self.ledger.read().is_touched_by(&purge))
+        let is_used = |cache_purge: &Purge| {
+            ledger_purge(cache_purge).is_some_and(|purge| self.ledger.read().is_touched_by(&purge))
         };
-        let purges: Vec<_> =
-            discards.iter().flat_map(cache_purges).filter(|what| !is_used(what)).collect();
-        let purging: Vec<_> = purges.chunks(1).map(|what| self.purge_each(what)).collect();
-        stream::iter(purging)
+        let purges: Vec<_> = discards
+            .iter()
+            .flat_map(cache_purges)
+            .filter(|cache_purge| !is_used(cache_purge))
+            .collect();
+        let purge_futures: Vec<_> =
+            purges.chunks(1).map(|cache_purge| self.purge_each(cache_purge)).collect();
+        stream::iter(purge_futures)
             .buffer_unordered(MAX_CONCURRENT_PURGES)
             .try_collect::<Vec<_>>()
             .await
@@ -241,10 +249,10 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
 /// Completes `removal` from `plan`: sets the cached responses to delete (`discards`) and the key prefixes to leave in place
 /// (`spared_stems`).
 pub(super) fn with_discards(mut removal: Removal, ledger: &Ledger, plan: &RemovalPlan) -> Removal {
-    let discard = |what: &Purge| match what {
+    let discard = |purge: &Purge| match purge {
         // Purge a branch's or tag's key even if another version also lists that path, because the cached response points to the removed
         // version.
-        Purge::Key(key) if plan.pointers.contains(key) => {
+        Purge::Key(key) if plan.tag_keys.contains(key) => {
             Some(Discard::Purge(ledger::Purge::Key(key.as_str().into())))
         }
         Purge::Key(key) => Some(Discard::Key(key.as_str().into())),
@@ -256,13 +264,13 @@ pub(super) fn with_discards(mut removal: Removal, ledger: &Ledger, plan: &Remova
     };
     let blobs = plan.blobs.iter().map(|blob| Discard::Stem(blob.as_str().into()));
     removal.discards = plan.names.iter().filter_map(discard).chain(blobs).collect();
-    let tags = removal
+    let tag_keys = removal
         .tags
         .iter()
         .flat_map(|(repository, tag)| ledger.tag(repository, tag))
         .flat_map(|entry| &entry.keys);
     let files = removal.items.iter().filter_map(|id| ledger.item(id)).flat_map(Item::files);
-    let stems = files.flat_map(File::keys).map(|(stem, _)| stem).chain(tags);
+    let stems = files.flat_map(File::keys).map(|(stem, _)| stem).chain(tag_keys);
     removal.spared_stems =
         stems.filter(|stem| plan.spared_stems.contains(&***stem)).cloned().collect();
     removal
@@ -287,14 +295,15 @@ fn item_names(ledger: &Ledger, removal: &Removal) -> Vec<String> {
 }
 
 fn removed_names(plan: &RemovalPlan) -> Vec<String> {
-    let stored = plan.artifacts.iter().map(|artifact| match artifact.name.version {
+    let stored_names = plan.artifacts.iter().map(|artifact| match artifact.name.version {
         Some(_) => artifact.name.to_string(),
         None => artifact.versioned_name().to_string(),
     });
-    let recorded = plan.records.iter().filter(|_| plan.artifacts.is_empty()).flat_map(|removal| {
-        removal.versions.iter().map(|version| {
-            ArtifactName { version: Some(version.clone()), ..removal.name.clone() }.to_string()
-        })
-    });
-    stored.chain(recorded).collect()
+    let recorded_names =
+        plan.records.iter().filter(|_| plan.artifacts.is_empty()).flat_map(|removal| {
+            removal.versions.iter().map(|version| {
+                ArtifactName { version: Some(version.clone()), ..removal.name.clone() }.to_string()
+            })
+        });
+    stored_names.chain(recorded_names).collect()
 }

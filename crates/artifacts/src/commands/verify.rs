@@ -36,9 +36,9 @@ pub struct VerifyProgress {
 pub struct Verification {
     artifacts: Arc<Artifacts>,
     names: Vec<String>,
-    kept: KeptVersions,
+    kept_versions: KeptVersions,
     /// The chosen versions, as they were before the checks.
-    chosen: Versions,
+    selected_versions: Versions,
     histories: HashMap<String, StemHistory>,
 }
 
@@ -62,25 +62,25 @@ impl Artifacts {
             self.ledger.require_current().await?;
             self.keeps.detect_unreachable().await;
             self.keeps.wait_for_stores().await;
-            let mut chosen = Versions::new();
-            for typed in &names {
-                let name = self.required_name(typed, true)?;
-                let (found, missing) = self.select(typed, |_| true).await?;
-                if found.is_empty() && !name.repository.is_empty() {
-                    return Err(match missing.first() {
+            let mut selected_versions = Versions::new();
+            for input in &names {
+                let name = self.required_name(input, true)?;
+                let (matches, missing_members) = self.select(input, |_| true).await?;
+                if matches.is_empty() && !name.repository.is_empty() {
+                    return Err(match missing_members.first() {
                         Some(MissingMember { id, .. }) => KeepError::MemberAway(format!(
                             "no member that answers has {name}; try again when member {id} is back"
                         )),
                         None => KeepError::NotFound(no_match_text(&name)),
                     });
                 }
-                add_versions(&mut chosen, found);
+                add_versions(&mut selected_versions, matches);
             }
             Ok(Verification {
                 artifacts: self.clone(),
                 names,
-                kept: self.keeps.versions(),
-                chosen,
+                kept_versions: self.keeps.versions(),
+                selected_versions,
                 histories: HashMap::new(),
             })
         })
@@ -101,34 +101,35 @@ impl Verification {
         progress: &VerifyProgress,
     ) -> BoxFuture<'_, Result<VerifyReport, KeepError>> {
         Box::pin(async move {
-            self.check(self.due_stems(&self.chosen), progress).await;
+            self.check(self.due_stems(&self.selected_versions), progress).await;
             Box::pin(self.repair()).await;
             // List the versions again, because a repaired file list may reveal more files to check.
-            let (mut present, mut missing_members) = self.list().await?;
-            let due = self.due_stems(&present);
-            if !due.is_empty() {
-                self.check(due, progress).await;
-                (present, missing_members) = self.list().await?;
+            let (mut current_versions, mut missing_members) = self.list().await?;
+            let due_stems = self.due_stems(&current_versions);
+            if !due_stems.is_empty() {
+                self.check(due_stems, progress).await;
+                (current_versions, missing_members) = self.list().await?;
             }
-            let judge =
-                |(id, before)| self.judge(before, present.get(id), !missing_members.is_empty());
-            let artifacts: Vec<_> = self.chosen.iter().map(judge).collect();
-            let sound = artifacts.iter().all(|artifact| artifact.state.is_sound());
-            Ok(VerifyReport { sound, artifacts, missing_members })
+            let judge = |(id, before)| {
+                self.judge(before, current_versions.get(id), !missing_members.is_empty())
+            };
+            let artifacts: Vec<_> = self.selected_versions.iter().map(judge).collect();
+            let is_sound = artifacts.iter().all(|artifact| artifact.state.is_sound());
+            Ok(VerifyReport { sound: is_sound, artifacts, missing_members })
         })
     }
 
     /// Lists the selected versions again to get their current state. Also returns the members that did not respond.
     async fn list(&self) -> Result<(Versions, Vec<MissingMember>), KeepError> {
-        let mut present = Versions::new();
+        let mut current_versions = Versions::new();
         let mut missing_members = BTreeMap::new();
-        for typed in &self.names {
-            let (found, missing) = self.artifacts.select(typed, |_| true).await?;
-            add_versions(&mut present, found);
+        for input in &self.names {
+            let (matches, missing) = self.artifacts.select(input, |_| true).await?;
+            add_versions(&mut current_versions, matches);
             missing_members.extend(missing.into_iter().map(|member| (member.id, member)));
         }
-        present.retain(|id, _| self.chosen.contains_key(id));
-        Ok((present, missing_members.into_values().collect()))
+        current_versions.retain(|id, _| self.selected_versions.contains_key(id));
+        Ok((current_versions, missing_members.into_values().collect()))
     }
 
     /// Returns the stems (key prefixes) in `versions` that have not passed a check yet, each with its size in bytes.
@@ -146,14 +147,16 @@ impl Verification {
     fn stems_of(&self, artifact: &Artifact) -> BTreeMap<String, u64> {
         let mut stems = BTreeMap::new();
         for File { key, blob, stored, .. } in
-            self.kept.files(artifact).into_iter().flat_map(|(_, files)| files)
+            self.kept_versions.files(artifact).into_iter().flat_map(|(_, files)| files)
         {
-            let both = [blob.filter(|_| stored.blob), (stored.name || stored.body).then_some(key)];
-            stems.extend(both.into_iter().flatten().map(|stem| (stem.to_string(), 0)));
+            let file_stems =
+                [blob.filter(|_| stored.blob), (stored.name || stored.body).then_some(key)];
+            stems.extend(file_stems.into_iter().flatten().map(|stem| (stem.to_string(), 0)));
         }
         for (key, bytes) in artifact.objects() {
-            let largest = stems.entry(ResponseKey::parse(key).kept_stem().to_owned()).or_default();
-            *largest = bytes.max(*largest);
+            let max_bytes =
+                stems.entry(ResponseKey::parse(key).kept_stem().to_owned()).or_default();
+            *max_bytes = bytes.max(*max_bytes);
         }
         stems
     }
@@ -162,15 +165,15 @@ impl Verification {
         let keeps = &self.artifacts.keeps;
         progress.total_bytes.fetch_add(stems.values().sum(), Ordering::Relaxed);
         let checks = stream::iter(stems).map(|(stem, len)| async move {
-            let counted = AtomicU64::new(0);
-            let reach = |bytes: u64| {
-                let earlier = counted.fetch_max(bytes.min(len), Ordering::Relaxed);
+            let counted_bytes = AtomicU64::new(0);
+            let report_progress = |bytes: u64| {
+                let previous_bytes = counted_bytes.fetch_max(bytes.min(len), Ordering::Relaxed);
                 progress
                     .done_bytes
-                    .fetch_add(bytes.min(len).saturating_sub(earlier), Ordering::Relaxed);
+                    .fetch_add(bytes.min(len).saturating_sub(previous_bytes), Ordering::Relaxed);
             };
-            let check = Box::pin(keeps.verify(&stem, len, &reach)).await;
-            reach(len);
+            let check = Box::pin(keeps.verify(&stem, len, &report_progress)).await;
+            report_progress(len);
             (stem, check)
         });
         let mut checks = checks.buffer_unordered(MAX_CONCURRENT_CHECKS);
@@ -182,19 +185,19 @@ impl Verification {
     }
 
     async fn repair(&self) {
-        let mut keeps = BTreeMap::<_, Vec<_>>::new();
-        let mut has_flaws = false;
-        for artifact in self.chosen.values() {
+        let mut files_by_keep = BTreeMap::<_, Vec<_>>::new();
+        let mut needs_repair = false;
+        for artifact in self.selected_versions.values() {
             if !self.stems_of(artifact).keys().all(|stem| self.is_clean(stem)) {
-                has_flaws = true;
+                needs_repair = true;
                 self.refetch_unkept(artifact).await;
-                for (name, files) in self.kept.files(artifact) {
-                    keeps.entry(name).or_default().extend(files);
+                for (name, files) in self.kept_versions.files(artifact) {
+                    files_by_keep.entry(name).or_default().extend(files);
                 }
             }
         }
-        if has_flaws {
-            self.artifacts.keeps.repair(&keeps).await;
+        if needs_repair {
+            self.artifacts.keeps.repair(&files_by_keep).await;
         }
     }
 
@@ -209,9 +212,12 @@ impl Verification {
             .map(|document| (ResponseKey::parse(&document.key).kept_stem(), &document.path));
         for (stem, path) in documents.chain(files).collect::<Vec<_>>() {
             if !self.artifacts.keeps.storage().responses.is_kept_anywhere(stem)
-                && self.histories.get(stem).is_some_and(|history| !history.first.damaged.is_empty())
-                && let Some(place) = KeepablePath::below(&artifact.route, path)
-                && let Err(error) = place.refetch(proxy, StoredPart::Body, None).await
+                && self
+                    .histories
+                    .get(stem)
+                    .is_some_and(|history| !history.first.damaged_members.is_empty())
+                && let Some(keepable_path) = KeepablePath::below(&artifact.route, path)
+                && let Err(error) = keepable_path.refetch(proxy, StoredPart::Body, None).await
             {
                 tracing::debug!(%error, "a damaged file cannot be fetched again");
             }
@@ -226,12 +232,12 @@ impl Verification {
     /// before, is protected from eviction, or is recorded in the ledger. Also true if the user gave its full repository name. Other
     /// versions may lack files, because clients often pull only some.
     fn must_be_complete(&self, artifact: &Artifact) -> bool {
-        let mut whole_names =
-            self.names.iter().filter_map(|typed| typed.parse::<ArtifactName>().ok());
+        let mut exact_names =
+            self.names.iter().filter_map(|input| input.parse::<ArtifactName>().ok());
         artifact.is_complete()
             || !artifact.records.is_empty()
-            || self.kept.until_ms(artifact).is_some()
-            || whole_names.any(|name| {
+            || self.kept_versions.until_ms(artifact).is_some()
+            || exact_names.any(|name| {
                 name.kind == artifact.name.kind && name.selects(&artifact.name.repository)
             })
     }
@@ -268,13 +274,15 @@ impl Verification {
         } else {
             format!("run straightway warm {name}")
         };
-        let first =
+        let member_advice =
             if lacks_member { "bring all members back and repeat the command, or " } else { "" };
         let advice = match (state, failure) {
             (CheckState::Sound | CheckState::Mended, _) => None,
-            (CheckState::Unchecked, Some((0, why))) => Some(format!("the check has failed: {why}")),
-            (CheckState::Unchecked, Some((id, why))) => {
-                Some(format!("the check has failed on member {id}: {why}"))
+            (CheckState::Unchecked, Some((0, reason))) => {
+                Some(format!("the check has failed: {reason}"))
+            }
+            (CheckState::Unchecked, Some((id, reason))) => {
+                Some(format!("the check has failed on member {id}: {reason}"))
             }
             (CheckState::Unchecked, None) => {
                 Some("it has changed meanwhile; repeat the command".to_owned())
@@ -282,53 +290,55 @@ impl Verification {
             (CheckState::Degraded, _) => {
                 Some(format!("a replica could not be made again; check the disks, and {remedy}"))
             }
-            (CheckState::Damaged, _) => {
-                Some(format!("a file has wrong bytes; {first}remove it with rm and {remedy}"))
+            (CheckState::Damaged, _) => Some(format!(
+                "a file has wrong bytes; {member_advice}remove it with rm and {remedy}"
+            )),
+            (CheckState::Missing, _) => {
+                Some(format!("a part of it is missing; {member_advice}{remedy}"))
             }
-            (CheckState::Missing, _) => Some(format!("a part of it is missing; {first}{remedy}")),
         };
         VerifiedArtifact { name, state, advice, files }
     }
 
     fn judge_files(&self, before: &Artifact, after: Option<&Artifact>) -> Vec<VerifiedFile> {
         let earlier: HashMap<_, _> = before.files.iter().map(|file| (&file.name, file)).collect();
-        let present = after.map(|after| &after.files[..]).unwrap_or_default();
-        let listed: HashSet<_> = present.iter().map(|file| &file.name).collect();
+        let current_files = after.map(|after| &after.files[..]).unwrap_or_default();
+        let listed_names: HashSet<_> = current_files.iter().map(|file| &file.name).collect();
         // Include the files that are no longer listed. If a package is not kept, a dropped file vanishes from its listing instead of
         // showing as missing.
-        let vanished = before.files.iter().filter(|file| !listed.contains(&file.name));
+        let vanished_files = before.files.iter().filter(|file| !listed_names.contains(&file.name));
         let must_be_complete = self.must_be_complete(before);
         let was_stored = |file: &ArtifactFile| {
             earlier.get(&file.name).is_some_and(|file| file.missing.is_none())
         };
-        let chosen = present.iter().chain(vanished).filter(|file| {
+        let reported_files = current_files.iter().chain(vanished_files).filter(|file| {
             was_stored(file) || must_be_complete && file.missing != Some(MissingReason::NotChosen)
         });
         let judge = |file: &ArtifactFile| {
             let earlier = earlier.get(&file.name).copied().unwrap_or(file);
-            let is_whole = file.missing.is_none() && listed.contains(&file.name);
+            let is_complete = file.missing.is_none() && listed_names.contains(&file.name);
             let history = self.history_of(file).or(self.history_of(earlier));
-            let unread =
+            let default_state =
                 if file.stored_bytes == 0 { CheckState::Sound } else { CheckState::Unchecked };
             VerifiedFile {
                 name: file.name.clone(),
                 bytes: file.len,
                 digest: file.digest.as_ref().or(earlier.digest.as_ref()).map(ToString::to_string),
-                state: CheckState::from_presence(earlier.missing.is_none(), is_whole)
-                    .max(history.map_or(unread, StemHistory::state)),
+                state: CheckState::from_presence(earlier.missing.is_none(), is_complete)
+                    .max(history.map_or(default_state, StemHistory::state)),
                 damaged_on: history
-                    .map(|history| &history.first.damaged | &history.last.damaged)
+                    .map(|history| &history.first.damaged_members | &history.last.damaged_members)
                     .unwrap_or_default(),
             }
         };
-        chosen.map(judge).collect()
+        reported_files.map(judge).collect()
     }
 }
 
-/// Adds `found` to `versions`, with one entry per version. An image version appears in `found` once for each of its tags. Among such
+/// Adds `artifacts` to `versions`, with one entry per version. An image version appears in `artifacts` once for each of its tags. Among such
 /// duplicates, an incomplete entry replaces a complete one.
-fn add_versions(versions: &mut Versions, found: Vec<Artifact>) {
-    for artifact in found {
+fn add_versions(versions: &mut Versions, artifacts: Vec<Artifact>) {
+    for artifact in artifacts {
         let id = (artifact.versioned_name().to_string(), artifact.route.name().clone());
         if versions.get(&id).is_none_or(Artifact::is_complete) {
             versions.insert(id, artifact);

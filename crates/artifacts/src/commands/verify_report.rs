@@ -89,9 +89,9 @@ impl CheckState {
         }
     }
 
-    /// Derives a state from whether a file or version was fully stored before (`was_whole`) and after (`is_whole`) the checks.
-    pub(super) fn from_presence(was_whole: bool, is_whole: bool) -> Self {
-        match (was_whole, is_whole) {
+    /// Derives a state from whether a file or version was fully stored before (`was_complete`) and after (`is_complete`) the checks.
+    pub(super) fn from_presence(was_complete: bool, is_complete: bool) -> Self {
+        match (was_complete, is_complete) {
             (_, false) => Self::Missing,
             (false, true) => Self::Mended,
             (true, true) => Self::Sound,
@@ -103,12 +103,13 @@ impl StemHistory {
     /// Derives the reported state from the checks before and after repair. Never returns `Missing`, because a file that is absent under
     /// this key may be stored under another. The caller checks completeness separately.
     pub(super) fn state(&self) -> CheckState {
-        let is_flawed = |check: &StemCheck| !check.damaged.is_empty() || check.lacks_replicas;
+        let is_degraded =
+            |check: &StemCheck| !check.damaged_members.is_empty() || check.lacks_replicas;
         match () {
-            () if self.last.is_wrong => CheckState::Damaged,
-            () if is_flawed(&self.last) => CheckState::Degraded,
+            () if self.last.has_digest_mismatch => CheckState::Damaged,
+            () if is_degraded(&self.last) => CheckState::Degraded,
             () if !self.last.failures.is_empty() => CheckState::Unchecked,
-            () if is_flawed(&self.first) => CheckState::Mended,
+            () if is_degraded(&self.first) => CheckState::Mended,
             () => CheckState::Sound,
         }
     }
@@ -121,7 +122,7 @@ mod tests {
     #[test]
     fn only_a_clean_last_check_is_sound() {
         let clean = StemCheck::default();
-        let damaged = StemCheck { damaged: [1].into(), ..clean.clone() };
+        let damaged = StemCheck { damaged_members: [1].into(), ..clean.clone() };
         let short = StemCheck { lacks_replicas: true, ..clean.clone() };
         let failed = StemCheck { failures: [(1, "its disk fails".into())].into(), ..clean.clone() };
         for (first, last, state) in [

@@ -23,16 +23,16 @@ impl HistoryFilter {
     /// that repository. Otherwise the name is a prefix, so `org/model` also matches `org/model-large`. `is_exact` turns off this fallback
     /// for complete names.
     pub(super) fn parse(
-        typed: &str,
+        input: &str,
         is_exact: bool,
         entries: &[HistoryEntry],
         routes: &Routes,
     ) -> Result<Self, NameError> {
         // Strip `sha256:` to allow an abbreviated digest. The name parser requires a full digest after that prefix.
-        let short = typed.replace("@sha256:", "@");
-        let beginning = match ArtifactName::beginning(&short) {
+        let normalized_input = input.replace("@sha256:", "@");
+        let prefix = match ArtifactName::beginning(&normalized_input) {
             Err(NameError::NoKind) => {
-                return Ok(Self::Text(typed.to_lowercase(), key_of(typed, routes)));
+                return Ok(Self::Text(input.to_lowercase(), key_of(input, routes)));
             }
             other => other?,
         };
@@ -40,8 +40,9 @@ impl HistoryFilter {
             entries.iter().flat_map(|entry| &entry.items).any(|item| selects(name, item))
                 || entries.iter().filter_map(purged_text).any(|key| is_within(key, name, routes))
         };
-        let whole = short.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
-        Ok(Self::Name(whole.filter(|name| is_exact || is_known(name)).unwrap_or(beginning)))
+        let exact_name =
+            normalized_input.parse::<ArtifactName>().ok().filter(|_| !input.ends_with(['/', '-']));
+        Ok(Self::Name(exact_name.filter(|name| is_exact || is_known(name)).unwrap_or(prefix)))
     }
 
     /// Drops from `entry` the items that do not match the filter, and returns whether the entry should be shown. It is shown if an item
@@ -52,20 +53,20 @@ impl HistoryFilter {
             Self::Name(name) => selects(name, item),
             Self::Text(text, _) => item.name.to_lowercase().contains(text.as_str()),
         });
-        let purged = purged_text(entry);
-        let is_named = |target: &HistoryTarget| match (self, target) {
-            (Self::Name(name), HistoryTarget::Name(removed)) => {
-                !has_all_items && overlaps(name, removed)
+        let purged_key = purged_text(entry);
+        let matches_target = |target: &HistoryTarget| match (self, target) {
+            (Self::Name(name), HistoryTarget::Name(removed_name)) => {
+                !has_all_items && overlaps(name, removed_name)
             }
-            (Self::Name(name), _) => purged.is_some_and(|key| is_within(key, name, routes)),
+            (Self::Name(name), _) => purged_key.is_some_and(|key| is_within(key, name, routes)),
             (Self::Text(text, key), _) => {
                 target.text().to_lowercase().contains(text.as_str())
-                    || purged
+                    || purged_key
                         .zip(key.as_deref())
-                        .is_some_and(|(purged, key)| purged.starts_with(key))
+                        .is_some_and(|(purged_key, key)| purged_key.starts_with(key))
             }
         };
-        !entry.items.is_empty() || entry.target.as_ref().is_some_and(is_named)
+        !entry.items.is_empty() || entry.target.as_ref().is_some_and(matches_target)
     }
 
     /// Whether `entry` is a prefix purge broad enough to cover everything that this filter selects.
@@ -74,15 +75,17 @@ impl HistoryFilter {
         match self {
             Self::Name(name) => {
                 let prefix = prefix.to_lowercase();
-                key_prefixes_of(name, routes).iter().any(|folder| folder.starts_with(&prefix))
+                key_prefixes_of(name, routes)
+                    .iter()
+                    .any(|key_prefix| key_prefix.starts_with(&prefix))
             }
             Self::Text(_, key) => key.as_deref().unwrap_or_default().starts_with(&**prefix),
         }
     }
 }
 
-fn key_of(typed: &str, routes: &Routes) -> Option<String> {
-    let url: Uri = typed.parse().ok()?;
+fn key_of(input: &str, routes: &Routes) -> Option<String> {
+    let url: Uri = input.parse().ok()?;
     let host = url.authority().map(ToString::to_string).unwrap_or_default();
     Some(KeepablePath::new(routes, &host, url.path_and_query()?.as_str())?.stem())
 }
@@ -98,19 +101,19 @@ fn selects(name: &ArtifactName, item: &HistoryItem) -> bool {
 
 fn has_version(name: &ArtifactName, version: &str) -> bool {
     let version = version.trim_start_matches("sha256:");
-    name.version.as_deref().is_none_or(|typed| {
-        let may_be_short = name.kind.has_blobs()
-            && typed.len() >= MIN_REVISION_DIGITS
+    name.version.as_deref().is_none_or(|requested_version| {
+        let may_be_abbreviated = name.kind.has_blobs()
+            && requested_version.len() >= MIN_REVISION_DIGITS
             && version.bytes().all(|byte| byte.is_ascii_hexdigit());
-        typed == version || may_be_short && version.starts_with(typed)
+        requested_version == version || may_be_abbreviated && version.starts_with(requested_version)
     })
 }
 
-fn overlaps(name: &ArtifactName, removed: &str) -> bool {
-    ArtifactName::beginning(removed).is_ok_and(|removed| {
-        removed.kind == name.kind
-            && (removed.selects(&name.repository) || name.selects(&removed.repository))
-            && removed.version.as_deref().is_none_or(|version| has_version(name, version))
+fn overlaps(name: &ArtifactName, removed_name: &str) -> bool {
+    ArtifactName::beginning(removed_name).is_ok_and(|removed_name| {
+        removed_name.kind == name.kind
+            && (removed_name.selects(&name.repository) || name.selects(&removed_name.repository))
+            && removed_name.version.as_deref().is_none_or(|version| has_version(name, version))
     })
 }
 
@@ -122,27 +125,27 @@ fn purged_text(entry: &HistoryEntry) -> Option<&str> {
     }
 }
 
-/// Whether the key or prefix `purged` belongs to the artifact `name`. This examines the key itself instead of consulting the ledger,
+/// Whether the key or prefix `purged_key` belongs to the artifact `name`. This examines the key itself instead of consulting the ledger,
 /// because the ledger lists only kept and imported artifacts, not those that clients have merely pulled.
-fn is_within(purged: &str, name: &ArtifactName, routes: &Routes) -> bool {
-    let path = format!("{purged}/").to_lowercase();
-    is_key_of(purged, name, routes)
+fn is_within(purged_key: &str, name: &ArtifactName, routes: &Routes) -> bool {
+    let path = format!("{purged_key}/").to_lowercase();
+    is_key_of(purged_key, name, routes)
         || name.version.is_none()
-            && key_prefixes_of(name, routes).iter().any(|folder| path.starts_with(folder))
+            && key_prefixes_of(name, routes).iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// Returns the possible cache key prefixes of the artifact `name`, in lower case.
 fn key_prefixes_of(name: &ArtifactName, routes: &Routes) -> Vec<String> {
     let long_name = name.kind.long_name(&name.repository);
-    let end = if name.is_beginning { "" } else { "/" };
+    let suffix = if name.is_beginning { "" } else { "/" };
     let mirrors = routes.iter().filter(|route| route.preset() == Some(name.kind));
-    let mut folders = Vec::new();
+    let mut prefixes = Vec::new();
     for root in mirrors.filter_map(|route| route.root()) {
         for repository in long_name.iter().chain([&name.repository]) {
-            folders.push(format!("{root}{repository}{end}").to_lowercase());
+            prefixes.push(format!("{root}{repository}{suffix}").to_lowercase());
         }
     }
-    folders
+    prefixes
 }
 
 fn is_key_of(key: &str, name: &ArtifactName, routes: &Routes) -> bool {

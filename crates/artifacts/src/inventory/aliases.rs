@@ -52,28 +52,29 @@ impl AliasSearch {
                 .filter_map(|(_, subject)| subject.version)
                 .any(|version| self.commits.contains(&version))
         });
-        let described = repositories
+        let candidates = repositories
             .iter()
             .filter_map(|repository| Some((repository, description_key(repository)?)));
-        let mut found = BTreeMap::<_, BTreeSet<_>>::new();
-        for some in
-            described.take(MAX_CANDIDATES).collect::<Vec<_>>().chunks(DESCRIPTIONS_PER_BATCH)
+        let mut aliases = BTreeMap::<_, BTreeSet<_>>::new();
+        for batch in
+            candidates.take(MAX_CANDIDATES).collect::<Vec<_>>().chunks(DESCRIPTIONS_PER_BATCH)
         {
-            let probes: Vec<_> = some.iter().map(|(_, key)| Probe::Document(key.clone())).collect();
-            for ((repository, _), probed) in
-                some.iter().zip(send_probes(inventory.caches, &probes)?)
+            let probes: Vec<_> =
+                batch.iter().map(|(_, key)| Probe::Document(key.clone())).collect();
+            for ((repository, _), result) in
+                batch.iter().zip(send_probes(inventory.caches, &probes)?)
             {
-                if let Some(present) =
-                    probed.text().and_then(|text| parse_new_name(&repository.name, text))
+                if let Some(current_name) =
+                    result.text().and_then(|text| parse_new_name(&repository.name, text))
                 {
-                    found
-                        .entry((repository.route.root(), present))
+                    aliases
+                        .entry((repository.route.root(), current_name))
                         .or_default()
                         .insert(repository.name.clone());
                 }
             }
         }
-        Ok(FoundAliases(found))
+        Ok(FoundAliases(aliases))
     }
 }
 
@@ -109,5 +110,5 @@ fn parse_new_name(name: &str, description: &str) -> Option<String> {
         id: String,
     }
     let Description { id } = serde_json::from_str(description).ok()?;
-    HubRepository::named(name).name_for(&id).filter(|present| present != name)
+    HubRepository::named(name).name_for(&id).filter(|current_name| current_name != name)
 }

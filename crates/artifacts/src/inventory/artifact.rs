@@ -32,7 +32,7 @@ pub struct Artifact {
     /// The signatures and OCI referrers of an image. Fully stored attachments are also included in `files` and `documents`.
     pub attachments: Vec<Attachment>,
     /// Whether this is a signature or OCI referrer of another image. Such an artifact is listed only when requested by tag or digest.
-    pub(super) is_attached: bool,
+    pub(super) is_attachment: bool,
     /// The ledger's records (file lists and metadata) for this version. A package has one record per index that lists it. An image has one
     /// `Artifact` per tag, and these share the records. Each record lists all tags, so separate copies would take quadratic space.
     pub(crate) records: Arc<Vec<ArtifactRecord>>,
@@ -62,7 +62,7 @@ pub struct Artifact {
     pub(super) keys: Vec<String>,
     /// This version's eviction-protected URLs whose responses are in no reachable cache. An unreachable member or disk may still have the
     /// responses.
-    pub(super) absent: Vec<StoredKey>,
+    pub(super) absent_keys: Vec<StoredKey>,
     /// The cache keys of the blobs that are kept for this version.
     pub(super) kept_blobs: Vec<String>,
 }
@@ -101,7 +101,7 @@ pub struct ArtifactFile {
     /// The cache key of the file's body. A blob's key follows from its digest, so it is set even if the blob is not stored.
     pub body_key: Option<String>,
     /// Whether a cached URL of this repository maps to the file. Without one, clients cannot reach the body.
-    pub(super) is_named: bool,
+    pub(super) has_name_entry: bool,
     /// Whether a cache has the file's body, even if no cached URL maps to it.
     pub(super) has_body: bool,
 }
@@ -155,7 +155,7 @@ impl ArtifactFile {
     /// Returns why this file is missing, if that makes its artifact incomplete. Returns `None` if the file is stored or deliberately
     /// omitted.
     pub fn fault(&self) -> Option<MissingReason> {
-        self.missing.filter(|why| *why != MissingReason::NotChosen)
+        self.missing.filter(|reason| *reason != MissingReason::NotChosen)
     }
 }
 
@@ -176,10 +176,11 @@ impl Artifact {
     /// Whether `version` matches this artifact's revision, or one of its branches or tags. `None` matches every artifact.
     pub fn has_version(&self, version: Option<&str>) -> bool {
         let Some(version) = version else { return true };
-        let is_short = self.name.kind.is_hub() && version.len() >= MIN_COMMIT_DIGITS;
-        let fits =
-            |revision: &str| revision == version || is_short && revision.starts_with(version);
-        self.revision.as_deref().is_some_and(fits)
+        let may_be_abbreviated = self.name.kind.is_hub() && version.len() >= MIN_COMMIT_DIGITS;
+        let matches_revision = |revision: &str| {
+            revision == version || may_be_abbreviated && revision.starts_with(version)
+        };
+        self.revision.as_deref().is_some_and(matches_revision)
             || self.pointers.iter().any(|pointer| pointer == version)
     }
 
@@ -214,9 +215,9 @@ impl Artifact {
     /// Returns the total size of the artifact's files, excluding deliberately omitted files. Returns `None` if the file list or a length is
     /// unknown.
     pub fn bytes(&self) -> Option<u64> {
-        let chosen =
+        let chosen_files =
             self.files.iter().filter(|file| file.missing != Some(MissingReason::NotChosen));
-        let mut lens = chosen.map(|file| file.len);
+        let mut lens = chosen_files.map(|file| file.len);
         lens.try_fold(0_u64, |sum, len| Some(sum.saturating_add(len?))).filter(|_| self.is_listed)
     }
 
@@ -226,8 +227,9 @@ impl Artifact {
             .files
             .iter()
             .filter_map(|file| Some((file.body_key.as_deref()?, file.stored_bytes)));
-        let others = self.keys.iter().chain(self.documents.iter().map(|document| &document.key));
-        files.filter(|(_, bytes)| *bytes > 0).chain(others.map(|key| (key.as_str(), 0)))
+        let other_keys =
+            self.keys.iter().chain(self.documents.iter().map(|document| &document.key));
+        files.filter(|(_, bytes)| *bytes > 0).chain(other_keys.map(|key| (key.as_str(), 0)))
     }
 
     /// Returns the number of stored bytes, summed over the artifact's files.

@@ -22,12 +22,12 @@ impl ProbeBatch {
     /// Queues cache lookups and waits for their results. Must be called from a task driven by [`Self::run`].
     pub(super) async fn probe(&self, probes: impl IntoIterator<Item = Probe>) -> Vec<ProbeResult> {
         let probes = probes.into_iter().collect::<Vec<_>>();
-        let (sender, findings) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         if probes.is_empty() {
             return Vec::new();
         }
         self.0.borrow_mut().push((probes, sender));
-        findings.await.unwrap_or_default()
+        receiver.await.unwrap_or_default()
     }
 
     /// Drives `tasks` to completion, and sends their cache lookups in batches. The tasks may await only [`Self::probe`]. Blocks the thread.
@@ -36,16 +36,16 @@ impl ProbeBatch {
         caches: &SiteCaches,
         tasks: impl IntoIterator<Item = impl Future<Output = T>>,
     ) -> Result<Vec<T>, InventoryError> {
-        let mut all = pin!(tokio::task::unconstrained(join_all(tasks)));
+        let mut joined_tasks = pin!(tokio::task::unconstrained(join_all(tasks)));
         loop {
-            if let Some(results) = all.as_mut().now_or_never() {
+            if let Some(results) = joined_tasks.as_mut().now_or_never() {
                 return Ok(results);
             }
             let (probes, senders): (Vec<_>, Vec<_>) = self.0.take().into_iter().unzip();
             let counts: Vec<_> = probes.iter().map(Vec::len).collect();
-            let mut findings = send_probes(caches, &probes.concat())?.into_iter();
+            let mut probe_results = send_probes(caches, &probes.concat())?.into_iter();
             for (sender, count) in senders.into_iter().zip(counts) {
-                drop(sender.send(findings.by_ref().take(count).collect()));
+                drop(sender.send(probe_results.by_ref().take(count).collect()));
             }
         }
     }
@@ -56,24 +56,26 @@ pub(super) fn send_probes(
     caches: &SiteCaches,
     probes: &[Probe],
 ) -> Result<Vec<ProbeResult>, InventoryError> {
-    let mut findings = Vec::with_capacity(probes.len());
-    while let Some(rest) = probes.get(findings.len()..).filter(|rest| !rest.is_empty()) {
+    let mut results = Vec::with_capacity(probes.len());
+    while let Some(remaining) =
+        probes.get(results.len()..).filter(|remaining| !remaining.is_empty())
+    {
         let mut weight = 0;
-        let fitting = rest.iter().take_while(|probe| {
+        let next_probes = remaining.iter().take_while(|probe| {
             let has_room = weight < MAX_BATCH_WEIGHT;
             weight += probe.weight();
             has_room
         });
-        let asked: Vec<_> = fitting.cloned().collect();
-        let count = asked.len();
-        let answers = caches.ask(&CacheQuestion::Probes(asked))?.into_iter();
-        let lists = answers.filter_map(|answer| match answer {
+        let batch: Vec<_> = next_probes.cloned().collect();
+        let count = batch.len();
+        let responses = caches.ask(&CacheQuestion::Probes(batch))?.into_iter();
+        let lists = responses.filter_map(|response| match response {
             CacheAnswer::Probes(list) if (1..=count).contains(&list.len()) => Some(list),
             _ => None,
         });
-        let best = lists
+        let best_results = lists
             .reduce(|merged, other| merged.into_iter().zip(other).map(|(a, b)| a.or(b)).collect());
-        findings.extend(best.ok_or(InventoryError::Unreadable)?);
+        results.extend(best_results.ok_or(InventoryError::Unreadable)?);
     }
-    Ok(findings)
+    Ok(results)
 }

@@ -17,7 +17,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) struct SiteCaches {
     pub(super) local: LocalCache,
     cluster: Option<Arc<dyn ClusterLink>>,
-    missing: RefCell<Vec<MissingMember>>,
+    missing_members: RefCell<Vec<MissingMember>>,
 }
 
 /// A cluster member that did not respond, as reported to API clients.
@@ -33,38 +33,38 @@ pub struct MissingMember {
 
 impl SiteCaches {
     pub(crate) fn new(local: LocalCache, cluster: Option<Arc<dyn ClusterLink>>) -> Self {
-        Self { local, cluster, missing: RefCell::default() }
+        Self { local, cluster, missing_members: RefCell::default() }
     }
 
     /// Returns the members that have failed to respond so far.
     pub(crate) fn missing_members(&self) -> Vec<MissingMember> {
-        self.missing.borrow().clone()
+        self.missing_members.borrow().clone()
     }
 
     /// Sends a request to every cache, and returns the responses that arrive. Must be called on a blocking thread of the runtime.
     ///
     /// # Errors
     /// No cache responded.
-    pub(super) fn ask(&self, question: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError> {
+    pub(super) fn ask(&self, request: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError> {
         let Some(cluster) = self.cluster.as_deref() else {
-            return Ok(vec![self.local.answer(question)?]);
+            return Ok(vec![self.local.answer(request)?]);
         };
-        let mut missing = self.missing.borrow_mut();
+        let mut missing_members = self.missing_members.borrow_mut();
         let mut members = cluster.members();
-        members.retain(|member| missing.iter().all(|other| other.id != *member));
-        let asked = members.into_iter().map(|member| ask_member(cluster, member, question));
-        let mut answers = Vec::new();
-        for answer in Handle::current().block_on(join_all(asked)) {
-            match answer {
-                Ok(answer) => answers.push(answer),
-                Err(member) => missing.push(member),
+        members.retain(|member| missing_members.iter().all(|other| other.id != *member));
+        let calls = members.into_iter().map(|member| ask_member(cluster, member, request));
+        let mut responses = Vec::new();
+        for response in Handle::current().block_on(join_all(calls)) {
+            match response {
+                Ok(response) => responses.push(response),
+                Err(member) => missing_members.push(member),
             }
         }
-        match missing.last().filter(|_| answers.is_empty()) {
+        match missing_members.last().filter(|_| responses.is_empty()) {
             Some(member) => {
                 Err(InventoryError::Refused(format!("no member answers: {}", member.reason)))
             }
-            None => Ok(answers),
+            None => Ok(responses),
         }
     }
 }
@@ -72,12 +72,12 @@ impl SiteCaches {
 async fn ask_member(
     cluster: &dyn ClusterLink,
     id: u64,
-    question: &CacheQuestion,
+    request: &CacheQuestion,
 ) -> Result<CacheAnswer, MissingMember> {
     let name = cluster.member(id).map(|member| member.name).unwrap_or_default();
     let reason =
-        match cluster.call(id, MemberCall::Inventory(question.clone()), ANSWER_TIMEOUT).await {
-            Ok(MemberAnswer::Inventory(answer)) => return Ok(answer),
+        match cluster.call(id, MemberCall::Inventory(request.clone()), ANSWER_TIMEOUT).await {
+            Ok(MemberAnswer::Inventory(response)) => return Ok(response),
             Ok(_) => "it has answered another call".to_owned(),
             Err(CallError(reason)) => reason,
         };

@@ -18,11 +18,11 @@ pub(super) struct UnmeasuredFile<'a> {
     /// The URL prefix of the file's origin.
     pub(super) root: &'a str,
     /// Whether a stored name entry (URL-to-file mapping) points to the file.
-    pub(super) is_named: bool,
+    pub(super) has_name_entry: bool,
     /// The keys of the URLs under which the file's body may be stored.
-    pub(super) places: Vec<&'a StoredKey>,
+    pub(super) candidate_keys: Vec<&'a StoredKey>,
     /// An ordinary cached response that contains the file directly, without a separate name entry (URL-to-file mapping).
-    pub(super) whole: Option<(&'a StoredKey, ProbeResult)>,
+    pub(super) plain_response: Option<(&'a StoredKey, ProbeResult)>,
 }
 
 /// A file's expected length and digest, taken from a file list, a manifest or stored response headers.
@@ -35,10 +35,10 @@ pub(super) struct FileContent {
 }
 
 impl FileContent {
-    pub(super) fn from_probe(probed: &ProbeResult) -> Self {
-        let head = probed.head.as_deref();
+    pub(super) fn from_probe(result: &ProbeResult) -> Self {
+        let head = result.head.as_deref();
         let digest = head.and_then(|head| head.digest.as_ref()?.parse().ok());
-        Self { len: probed.len, digest, etag: head.and_then(|head| head.etag.clone()) }
+        Self { len: result.len, digest, etag: head.and_then(|head| head.etag.clone()) }
     }
 
     /// Returns the digest-based cache key of the body. Returns `None` if the SHA-256 is unknown, or the origin does not share blobs between
@@ -53,78 +53,86 @@ impl FileContent {
 impl UnmeasuredFile<'_> {
     fn probes(&self, blob_key: Option<&String>) -> Vec<Probe> {
         let FileContent { len, digest, etag } = &self.content;
-        let body = |stem: &str, etag| Probe::Body {
+        let body_probe = |stem: &str, etag| Probe::Body {
             stem: stem.to_owned(),
             etag,
             len: *len,
-            is_named: self.is_named,
+            is_named: self.has_name_entry,
         };
         if let Some(key) = blob_key {
-            return vec![body(key, None)];
+            return vec![body_probe(key, None)];
         }
         let etag = etag.clone().or_else(|| Some(format!("\"{}\"", digest.as_ref()?.hex())));
-        let places = self.places.iter().take(if etag.is_some() { MAX_URLS_PER_FILE } else { 0 });
-        places.map(|name| body(name.stem(), etag.clone())).collect()
+        let candidate_keys =
+            self.candidate_keys.iter().take(if etag.is_some() { MAX_URLS_PER_FILE } else { 0 });
+        candidate_keys.map(|name| body_probe(name.stem(), etag.clone())).collect()
     }
 }
 
-/// Looks up how much of each file in `wanted` is stored.
+/// Looks up how much of each file in `files` is stored.
 pub(super) async fn measure(
     repository: &StoredRepository,
     batch: &ProbeBatch,
-    wanted: Vec<UnmeasuredFile<'_>>,
+    files: Vec<UnmeasuredFile<'_>>,
 ) -> Vec<ArtifactFile> {
     let mut probes = Vec::new();
-    let mut asked = Vec::with_capacity(wanted.len());
-    for file in wanted {
+    let mut pending_files = Vec::with_capacity(files.len());
+    for file in files {
         let blob_key = file.content.blob_key(repository.preset, file.root);
         let file_probes = file.probes(blob_key.as_ref());
-        asked.push((file, blob_key, file_probes.len()));
+        pending_files.push((file, blob_key, file_probes.len()));
         probes.extend(file_probes);
     }
-    let mut findings = batch.probe(probes).await.into_iter();
-    let measured = |(file, blob_key, count): (UnmeasuredFile<'_>, Option<String>, usize)| {
-        let mut path = file.path;
-        let mut body_key = blob_key.clone();
-        let mut best = ProbeResult::default();
-        let is_named = file.is_named || file.whole.is_some();
-        let places = file
-            .places
-            .iter()
-            .filter(|_| blob_key.is_none())
-            .map(|place| Some(*place))
-            .chain([None]);
-        let beside = findings.by_ref().take(count).zip(places);
-        for (probed, place) in beside.chain(file.whole.map(|(key, probed)| (probed, Some(key)))) {
-            if let Some(place) = place.filter(|_| probed.is_found && !best.is_whole()) {
-                path = repository.path_of(place);
-                body_key = Some(place.key.clone());
+    let mut results = batch.probe(probes).await.into_iter();
+    let measure_file =
+        |(file, blob_key, probe_count): (UnmeasuredFile<'_>, Option<String>, usize)| {
+            let mut path = file.path;
+            let mut body_key = blob_key.clone();
+            let mut best_result = ProbeResult::default();
+            let has_name_entry = file.has_name_entry || file.plain_response.is_some();
+            let candidate_keys = file
+                .candidate_keys
+                .iter()
+                .filter(|_| blob_key.is_none())
+                .map(|stored_key| Some(*stored_key))
+                .chain([None]);
+            let keyed_results = results.by_ref().take(probe_count).zip(candidate_keys);
+            for (result, stored_key) in
+                keyed_results.chain(file.plain_response.map(|(key, result)| (result, Some(key))))
+            {
+                if let Some(stored_key) =
+                    stored_key.filter(|_| result.is_found && !best_result.is_whole())
+                {
+                    path = repository.path_of(stored_key);
+                    body_key = Some(stored_key.key.clone());
+                }
+                best_result = best_result.or(result);
             }
-            best = best.or(probed);
-        }
-        let len = file.content.len.or(best.len);
-        let missing = match () {
-            () if is_named && best.is_whole() => None,
-            () if len > Some(repository.max_len) => Some(MissingReason::TooLarge),
-            () if best.was_evicted && !best.is_whole() => Some(MissingReason::Evicted),
-            () => Some(MissingReason::NeverFetched),
+            let len = file.content.len.or(best_result.len);
+            let missing = match () {
+                () if has_name_entry && best_result.is_whole() => None,
+                () if len > Some(repository.max_len) => Some(MissingReason::TooLarge),
+                () if best_result.was_evicted && !best_result.is_whole() => {
+                    Some(MissingReason::Evicted)
+                }
+                () => Some(MissingReason::NeverFetched),
+            };
+            let stored_bytes = if has_name_entry { best_result.stored_bytes } else { 0 };
+            let name = file.name;
+            let digest = file.content.digest;
+            let has_body = best_result.is_found;
+            ArtifactFile {
+                name,
+                path,
+                len,
+                digest,
+                stored_bytes,
+                missing,
+                is_kept: false,
+                body_key,
+                has_name_entry,
+                has_body,
+            }
         };
-        let stored_bytes = if is_named { best.stored_bytes } else { 0 };
-        let name = file.name;
-        let digest = file.content.digest;
-        let has_body = best.is_found;
-        ArtifactFile {
-            name,
-            path,
-            len,
-            digest,
-            stored_bytes,
-            missing,
-            is_kept: false,
-            body_key,
-            is_named,
-            has_body,
-        }
-    };
-    asked.into_iter().map(measured).collect()
+    pending_files.into_iter().map(measure_file).collect()
 }

@@ -29,11 +29,11 @@ struct ImageKeys<'a> {
     sent_ms: HashMap<String, u64>,
     /// When each manifest was first stored, by its digest.
     stored_ms: HashMap<String, u64>,
-    recorded: HashMap<&'a str, &'a ArtifactRecord>,
+    records: HashMap<&'a str, &'a ArtifactRecord>,
     /// The manifests that are cached under a tag or digest URL, keyed by digest.
     manifests: BTreeMap<String, NamedManifest>,
     /// The digests of the manifests that are cached under a tag, but not under their digest URL.
-    unreachable: BTreeSet<String>,
+    tag_only_digests: BTreeSet<String>,
 }
 
 struct NamedManifest {
@@ -46,7 +46,7 @@ pub(super) async fn list_versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
 ) -> Vec<Artifact> {
-    let mut keys = ImageKeys { recorded: repository.records_by_version(), ..ImageKeys::default() };
+    let mut keys = ImageKeys { records: repository.records_by_version(), ..ImageKeys::default() };
     for (key, subject) in repository.subjects() {
         match (subject.version, subject.file) {
             (Some(reference), _) => keys.references.entry(reference).or_default().push(key),
@@ -59,21 +59,26 @@ pub(super) async fn list_versions(
         }
     }
     keys.read_manifests(repository, batch).await;
-    let recorded = tags::overriding_ledger_tags(repository, &keys.sent_ms).into_iter();
-    keys.tags.extend(recorded.filter(|(_, digest)| keys.manifests.contains_key(digest)));
-    let parsed = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
-    let parts = parsed.flat_map(|index| index.manifests.iter().flatten()).map(|part| &part.digest);
+    let ledger_tags = tags::overriding_ledger_tags(repository, &keys.sent_ms).into_iter();
+    keys.tags.extend(ledger_tags.filter(|(_, digest)| keys.manifests.contains_key(digest)));
+    let parsed_manifests = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
+    let child_digests = parsed_manifests
+        .flat_map(|index| index.manifests.iter().flatten())
+        .map(|part| &part.digest);
     // If a kept image has lost its index, take its platform manifests from the kept paths, so that they are not listed as separate untagged
     // images.
-    let headless =
+    let keeps_without_index =
         repository.keeps.iter().filter(|keep| !keys.manifests.contains_key(&keep.version));
-    let of_keeps =
-        headless.flat_map(|keep| &keep.places).filter_map(|place| place.subject.version.as_ref());
-    let reached: BTreeSet<_> = parts.chain(keys.tags.values()).chain(of_keeps).collect();
-    let untagged = keys.manifests.keys().filter(|digest| !reached.contains(digest));
+    let kept_references = keeps_without_index
+        .flat_map(|keep| &keep.paths)
+        .filter_map(|kept_path| kept_path.subject.version.as_ref());
+    let referenced_digests: BTreeSet<_> =
+        child_digests.chain(keys.tags.values()).chain(kept_references).collect();
+    let untagged_digests =
+        keys.manifests.keys().filter(|digest| !referenced_digests.contains(digest));
     let roots = keys.tags.iter().map(|(tag, digest)| (Some(tag), digest));
     let mut versions = Vec::new();
-    for (tag, digest) in roots.chain(untagged.map(|digest| (None, digest))) {
+    for (tag, digest) in roots.chain(untagged_digests.map(|digest| (None, digest))) {
         versions.push(keys.build_artifact(repository, batch, tag, digest).await);
     }
     if versions.is_empty() {
@@ -93,51 +98,57 @@ impl ImageKeys<'_> {
             .iter()
             .flat_map(|(reference, keys)| keys.iter().map(move |key| (reference, *key)));
         let keys: Vec<_> = keys.collect();
-        let findings =
+        let results =
             batch.probe(keys.iter().map(|(_, key)| Probe::Document(key.key.clone()))).await;
-        let mut found: Vec<_> =
-            keys.into_iter().zip(findings).filter(|(_, probed)| probed.is_found).collect();
+        let mut responses: Vec<_> =
+            keys.into_iter().zip(results).filter(|(_, result)| result.is_found).collect();
         // Process the oldest response first, so that the newest response for each tag wins.
-        found.sort_by_key(|(_, probed)| probed.stored_ms());
-        let answered: BTreeSet<_> = found.iter().map(|((reference, _), _)| *reference).collect();
-        for ((reference, key), probed) in found {
-            let content = FileContent::from_probe(&probed);
+        responses.sort_by_key(|(_, result)| result.stored_ms());
+        let stored_references: BTreeSet<_> =
+            responses.iter().map(|((reference, _), _)| *reference).collect();
+        for ((reference, key), result) in responses {
+            let content = FileContent::from_probe(&result);
             // If the registry sent no digest, the manifest is stored under its URL. Compute the digest from its text.
-            let of_text =
-                || Some(format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(probed.text()?))));
-            let Some(digest) = content.digest.as_ref().map(ToString::to_string).or_else(of_text)
+            let digest_of_text =
+                || Some(format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(result.text()?))));
+            let Some(digest) =
+                content.digest.as_ref().map(ToString::to_string).or_else(digest_of_text)
             else {
                 continue;
             };
-            self.stored_ms.entry(digest.clone()).or_insert(probed.stored_ms());
+            self.stored_ms.entry(digest.clone()).or_insert(result.stored_ms());
             if !reference.contains(':') {
-                self.sent_ms.insert(reference.clone(), probed.sent_ms());
+                self.sent_ms.insert(reference.clone(), result.sent_ms());
                 self.tags.insert(reference.clone(), digest.clone());
                 // Signatures need no digest URL, because clients request them only by tag.
                 let is_image = subject_of_tag(reference).is_none();
-                if is_image && content.digest.is_some() && !answered.contains(&digest) {
-                    self.unreachable.insert(digest.clone());
+                if is_image && content.digest.is_some() && !stored_references.contains(&digest) {
+                    self.tag_only_digests.insert(digest.clone());
                 }
             }
             let mut document =
                 ArtifactDocument { digest: content.digest.clone(), ..repository.document(key) };
-            let parsed = parse_manifest(&probed);
+            let parsed = parse_manifest(&result);
             if let Some(blob_key) =
                 content.blob_key(repository.preset, key.root()).filter(|_| parsed.is_none())
             {
                 document.key = blob_key;
             }
-            if self.manifests.get(&digest).is_none_or(|known| known.parsed.is_none()) {
+            if self.manifests.get(&digest).is_none_or(|existing| existing.parsed.is_none()) {
                 self.manifests.insert(digest, NamedManifest { document, parsed });
             }
         }
-        let unread: Vec<_> =
+        let unparsed_manifests: Vec<_> =
             self.manifests.values_mut().filter(|manifest| manifest.parsed.is_none()).collect();
-        let findings = batch
-            .probe(unread.iter().map(|manifest| Probe::Document(manifest.document.key.clone())))
+        let results = batch
+            .probe(
+                unparsed_manifests
+                    .iter()
+                    .map(|manifest| Probe::Document(manifest.document.key.clone())),
+            )
             .await;
-        for (manifest, probed) in unread.into_iter().zip(findings) {
-            manifest.parsed = parse_manifest(&probed);
+        for (manifest, result) in unparsed_manifests.into_iter().zip(results) {
+            manifest.parsed = parse_manifest(&result);
         }
     }
 
@@ -159,19 +170,23 @@ impl ImageKeys<'_> {
         }
         let keys_of = |reference: &String| self.references.get(reference).into_iter().flatten();
         artifact.keys.extend(tag.into_iter().flat_map(keys_of).map(|key| key.key.clone()));
-        let record =
-            self.recorded.get(&**digest).into_iter().flat_map(|record| record.chosen_files());
-        let recorded: BTreeSet<_> = record.map(|file| file.digest.to_string()).collect();
+        let recorded_files = self
+            .records
+            .get(&**digest)
+            .into_iter()
+            .flat_map(|recorded_files| recorded_files.chosen_files());
+        let recorded_digests: BTreeSet<_> =
+            recorded_files.map(|file| file.digest.to_string()).collect();
         let mut pending = vec![(digest, true)];
-        let mut seen = BTreeSet::new();
+        let mut seen_digests = BTreeSet::new();
         let mut layers = BTreeMap::new();
         artifact.is_listed = true;
-        artifact.lacks_digest_url = self.unreachable.contains(digest);
+        artifact.lacks_digest_url = self.tag_only_digests.contains(digest);
         while let Some((digest, is_pulled)) = pending.pop() {
-            let Some(NamedManifest { document, parsed }) = self
-                .manifests
-                .get(digest)
-                .filter(|manifest| (is_pulled || manifest.parsed.is_some()) && seen.insert(digest))
+            let Some(NamedManifest { document, parsed }) =
+                self.manifests.get(digest).filter(|manifest| {
+                    (is_pulled || manifest.parsed.is_some()) && seen_digests.insert(digest)
+                })
             else {
                 continue;
             };
@@ -196,30 +211,30 @@ impl ImageKeys<'_> {
                 .chain(config);
             layers.extend(blobs.map(|blob| (&blob.digest, blob.size)));
             let Some(parts) = &manifest.manifests else { continue };
-            let pulled = self.pulled_parts(parts, &recorded);
-            let images = || pulled.iter().filter(|part| part.attested().is_none());
+            let pulled_parts = self.pulled_parts(parts, &recorded_digests);
+            let images = || pulled_parts.iter().filter(|part| part.attested().is_none());
             artifact.is_listed &= parts.is_empty() || images().next().is_some();
             artifact
                 .platforms
                 .extend(images().filter_map(|part| Some(part.platform.as_ref()?.to_string())));
-            let pulled: BTreeSet<_> = pulled.iter().map(|part| &part.digest).collect();
+            let pulled_parts: BTreeSet<_> = pulled_parts.iter().map(|part| &part.digest).collect();
             pending.extend(
-                parts.iter().rev().map(|part| (&part.digest, pulled.contains(&part.digest))),
+                parts.iter().rev().map(|part| (&part.digest, pulled_parts.contains(&part.digest))),
             );
         }
         self.add_layers(repository, batch, &mut artifact, layers).await;
-        (artifact, seen.into_iter().cloned().collect())
+        (artifact, seen_digests.into_iter().cloned().collect())
     }
 
     /// Selects the platforms of a multi-platform image that were pulled. A platform counts as pulled if its layers are cached or are in
-    /// `recorded`, the digests that the ledger lists for the image. A cached manifest alone is not enough, because clients also fetch
+    /// `recorded_digests`, the digests that the ledger lists for the image. A cached manifest alone is not enough, because clients also fetch
     /// manifests just to inspect them. If no platform qualifies, returns all entries with a cached manifest.
     fn pulled_parts<'p>(
         &self,
         parts: &'p [ImagePart],
-        recorded: &BTreeSet<String>,
+        recorded_digests: &BTreeSet<String>,
     ) -> Vec<&'p ImagePart> {
-        let named: Vec<_> =
+        let cached_parts: Vec<_> =
             parts.iter().filter(|part| self.manifests.contains_key(&part.digest)).collect();
         let layers_of = |part: &ImagePart| -> Vec<_> {
             let manifest =
@@ -229,22 +244,30 @@ impl ImageKeys<'_> {
                 .flat_map(|manifest| manifest.blobs().skip(manifest.config.iter().len()));
             layers.map(|layer| &layer.digest).collect()
         };
-        let is_wanted =
-            |layer: &&String| self.blobs.contains_key(*layer) || recorded.contains(*layer);
-        let is_whole = |part: &ImagePart| layers_of(part).iter().all(is_wanted);
-        let explained: BTreeSet<_> =
-            named.iter().filter(|part| is_whole(part)).flat_map(|part| layers_of(part)).collect();
-        let is_begun = |part: &ImagePart| {
-            layers_of(part).iter().any(|layer| is_wanted(layer) && !explained.contains(layer))
+        let is_pulled =
+            |layer: &&String| self.blobs.contains_key(*layer) || recorded_digests.contains(*layer);
+        let is_complete = |part: &ImagePart| layers_of(part).iter().all(is_pulled);
+        let attributed_layers: BTreeSet<_> = cached_parts
+            .iter()
+            .filter(|part| is_complete(part))
+            .flat_map(|part| layers_of(part))
+            .collect();
+        let is_partly_pulled = |part: &ImagePart| {
+            layers_of(part)
+                .iter()
+                .any(|layer| is_pulled(layer) && !attributed_layers.contains(layer))
         };
         // Count a partly stored platform only if the image has no record. A stored base layer may come from another version, whereas a
         // record says exactly which platforms were chosen.
-        let pulled = named
-            .iter()
-            .copied()
-            .filter(|part| is_whole(part) || recorded.is_empty() && is_begun(part));
-        let pulled: Vec<_> = pulled.collect();
-        if pulled.iter().any(|part| part.attested().is_none()) { pulled } else { named }
+        let pulled_parts = cached_parts.iter().copied().filter(|part| {
+            is_complete(part) || recorded_digests.is_empty() && is_partly_pulled(part)
+        });
+        let pulled_parts: Vec<_> = pulled_parts.collect();
+        if pulled_parts.iter().any(|part| part.attested().is_none()) {
+            pulled_parts
+        } else {
+            cached_parts
+        }
     }
 
     /// Attaches signatures and OCI referrers to their images, recursively. `manifests[i]` lists the manifest digests of `versions[i]`.
@@ -256,8 +279,8 @@ impl ImageKeys<'_> {
     ) {
         let mut by_subject = BTreeMap::<_, Vec<_>>::new();
         let mut images = Vec::new();
-        for (at, version) in versions.iter().enumerate() {
-            let stated = || {
+        for (index, version) in versions.iter().enumerate() {
+            let manifest_subject = || {
                 Some(
                     self.manifests
                         .get(version.revision.as_ref()?)?
@@ -269,35 +292,40 @@ impl ImageKeys<'_> {
                         .clone(),
                 )
             };
-            match version.pointers.first().map_or_else(stated, |tag| subject_of_tag(tag)) {
-                Some(subject) => by_subject.entry(subject).or_default().push(at),
-                None => images.push(at),
+            match version.pointers.first().map_or_else(manifest_subject, |tag| subject_of_tag(tag))
+            {
+                Some(subject) => by_subject.entry(subject).or_default().push(index),
+                None => images.push(index),
             }
         }
-        let kept: BTreeSet<_> = repository.keeps.iter().map(|keep| &keep.version).collect();
+        let kept_versions: BTreeSet<_> =
+            repository.keeps.iter().map(|keep| &keep.version).collect();
         for image in images {
             let mut pending = Vec::from_iter(&manifests[image]);
             let mut seen = BTreeSet::new();
             while let Some(subject) = pending.pop() {
-                for at in
-                    by_subject.get(subject).into_iter().flatten().filter(|at| seen.insert(**at))
+                for index in by_subject
+                    .get(subject)
+                    .into_iter()
+                    .flatten()
+                    .filter(|index| seen.insert(**index))
                 {
-                    let attached = versions[*at].clone();
-                    let is_complete = attached.has_all_parts();
-                    let digest = attached.revision.unwrap_or_default();
-                    versions[*at].is_attached = !kept.contains(&digest);
+                    let attachment = versions[*index].clone();
+                    let is_complete = attachment.has_all_parts();
+                    let digest = attachment.revision.unwrap_or_default();
+                    versions[*index].is_attachment = !kept_versions.contains(&digest);
                     let image = &mut versions[image];
                     image.attachments.push(Attachment {
                         digest,
-                        tag: attached.pointers.into_iter().next(),
+                        tag: attachment.pointers.into_iter().next(),
                         is_complete,
-                        files: attached.files.iter().map(|file| file.name.clone()).collect(),
+                        files: attachment.files.iter().map(|file| file.name.clone()).collect(),
                     });
-                    image.keys.extend(attached.keys);
+                    image.keys.extend(attachment.keys);
                     if is_complete {
-                        image.files.extend(attached.files);
-                        image.documents.extend(attached.documents);
-                        pending.extend(&manifests[*at]);
+                        image.files.extend(attachment.files);
+                        image.documents.extend(attachment.documents);
+                        pending.extend(&manifests[*index]);
                     }
                 }
             }
@@ -326,38 +354,43 @@ impl ImageKeys<'_> {
         artifact: &mut Artifact,
         layers: BTreeMap<&String, Option<u64>>,
     ) {
-        let Some(sample) = repository.keys.first() else { return };
-        let folder = repository.preset.repository(sample.target()).unwrap_or_default();
+        let Some(sample_key) = repository.keys.first() else { return };
+        let folder = repository.preset.repository(sample_key.target()).unwrap_or_default();
         let keys_of = |digest: &String| self.blobs.get(digest).into_iter().flatten().copied();
         // Also look for layers stored as ordinary responses. A layer is keyed by URL instead of by digest if the registry's response did
         // not prove its identity.
-        let wholes: Vec<_> = layers
+        let plain_responses: Vec<_> = layers
             .keys()
             .flat_map(|digest| keys_of(digest))
             .filter(|key| key.form() == KeyForm::Whole)
             .collect();
-        let findings = batch.probe(wholes.iter().map(|key| Probe::Head(key.key.clone()))).await;
-        let mut wholes: BTreeMap<_, _> =
-            wholes.into_iter().zip(findings).filter(|(_, probed)| probed.is_found).collect();
-        let wanted = layers.into_iter().map(|(digest, len)| {
+        let results =
+            batch.probe(plain_responses.iter().map(|key| Probe::Head(key.key.clone()))).await;
+        let mut plain_responses: BTreeMap<_, _> = plain_responses
+            .into_iter()
+            .zip(results)
+            .filter(|(_, result)| result.is_found)
+            .collect();
+        let files = layers.into_iter().map(|(digest, len)| {
             artifact.keys.extend(keys_of(digest).map(|key| key.key.clone()));
-            let places: Vec<_> =
+            let candidate_keys: Vec<_> =
                 keys_of(digest).filter(|key| key.form() == KeyForm::Name).collect();
             UnmeasuredFile {
                 name: digest.clone(),
-                path: repository.path_on_same_origin(sample, &format!("{folder}blobs/{digest}")),
+                path: repository
+                    .path_on_same_origin(sample_key, &format!("{folder}blobs/{digest}")),
                 content: FileContent { len, digest: digest.parse().ok(), etag: None },
-                root: sample.root(),
-                is_named: !places.is_empty(),
-                places,
-                whole: keys_of(digest).find_map(|key| wholes.remove_entry(key)),
+                root: sample_key.root(),
+                has_name_entry: !candidate_keys.is_empty(),
+                candidate_keys,
+                plain_response: keys_of(digest).find_map(|key| plain_responses.remove_entry(key)),
             }
         });
-        let wanted = wanted.collect();
-        artifact.files = measure(repository, batch, wanted).await;
+        let files = files.collect();
+        artifact.files = measure(repository, batch, files).await;
     }
 }
 
-fn parse_manifest(probed: &ProbeResult) -> Option<ImageManifest> {
-    serde_json::from_str(probed.text()?).ok().filter(ImageManifest::is_known)
+fn parse_manifest(result: &ProbeResult) -> Option<ImageManifest> {
+    serde_json::from_str(result.text()?).ok().filter(ImageManifest::is_known)
 }

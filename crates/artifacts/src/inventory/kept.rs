@@ -54,9 +54,9 @@ pub(super) struct RepositoryKeep {
     /// The repository's name, as parsed from request paths into [`Subject::repository`].
     pub(super) repository: String,
     /// The name of the repository as it was typed.
-    pub(super) spelled: String,
+    pub(super) typed_name: String,
     pub(super) version: String,
-    pub(super) places: Vec<KeptPlace>,
+    pub(super) paths: Vec<KeptPlace>,
 }
 
 /// A kept path, with the repository, version and file that it refers to.
@@ -76,56 +76,58 @@ impl KeptVersion {
         owners: &mut KeyOwners<'_>,
     ) -> Vec<RepositoryKeep> {
         let name = self.name;
-        let mut parts = BTreeMap::<_, Vec<_>>::new();
+        let mut paths_by_repository = BTreeMap::<_, Vec<_>>::new();
         let mirrors =
             || routes.iter().enumerate().filter(|(_, route)| route.preset() == Some(name.kind));
         for response in self.responses {
             let KeptResponse { stem, path, .. } = &response;
             let mut key = StoredKey { key: stem.clone(), base: 0, is_elsewhere: false };
             let owner = owners.of(&ResponseKey::parse(&format!("{stem}#name")));
-            let (at, place) = if let Some(owner) = owner {
+            let (route_index, place) = if let Some(owner) = owner {
                 key.base = owner.base;
                 key.is_elsewhere = owner.is_elsewhere;
                 (owner.place, place_of(stem, owner.base, owner.is_elsewhere))
-            } else if let Some((at, route)) =
+            } else if let Some((route_index, route)) =
                 mirrors().find(|(_, route)| path.starts_with(&route.settings.path))
             {
-                (at, place_of(path, route.settings.path.len(), false))
+                (route_index, place_of(path, route.settings.path.len(), false))
             } else {
                 continue;
             };
             if let Some(subject) =
                 name.kind.subject(&place).filter(|subject| name.selects(&subject.repository))
             {
-                let places = parts.entry((at, subject.repository.clone())).or_default();
-                places.push(KeptPlace { response, subject, key });
+                let paths = paths_by_repository
+                    .entry((route_index, subject.repository.clone()))
+                    .or_default();
+                paths.push(KeptPlace { response, subject, key });
             }
         }
-        let part = |((at, repository), places)| {
-            let route = mirrors().find(|(index, _)| *index == at)?.1.clone();
+        let to_keep = |((route_index, repository), paths)| {
+            let route = mirrors().find(|(index, _)| *index == route_index)?.1.clone();
             let version = name.version.as_deref().or(name.kind.default_version())?.to_owned();
             Some(RepositoryKeep {
                 route,
                 repository,
-                spelled: name.repository.clone(),
+                typed_name: name.repository.clone(),
                 version,
-                places,
+                paths,
             })
         };
-        parts.into_iter().filter_map(part).collect()
+        paths_by_repository.into_iter().filter_map(to_keep).collect()
     }
 }
 
 impl RepositoryKeep {
     /// Returns the paths that were stored when the version was kept. Only these can count as lost.
     pub(super) fn stored_places(&self) -> impl Iterator<Item = &KeptPlace> {
-        self.places.iter().filter(|place| place.response.was_stored)
+        self.paths.iter().filter(|path| path.response.was_stored)
     }
 
     /// Returns the branches and tags under which the version was kept. They may point to another version by now.
     pub(super) fn pointers(&self, preset: &dyn Preset) -> BTreeSet<&str> {
-        let versioned = self.stored_places().filter(|place| place.subject.version.is_some());
-        versioned.filter_map(|place| pointer_in(preset, &place.subject)).collect()
+        let versioned_paths = self.stored_places().filter(|path| path.subject.version.is_some());
+        versioned_paths.filter_map(|path| pointer_in(preset, &path.subject)).collect()
     }
 }
 

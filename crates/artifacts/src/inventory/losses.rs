@@ -21,12 +21,12 @@ struct LossSearch<'a> {
 }
 
 /// Extends `versions` with the lost versions, files and tags: those that are protected from eviction, but missing from the caches.
-/// `targets` maps a model's branches to commits, including commits with no stored files.
+/// `branch_commits` maps a model's branches to commits, including commits with no stored files.
 pub(super) async fn add_lost(
     repository: &StoredRepository,
     batch: &ProbeBatch,
     versions: &mut Vec<Artifact>,
-    targets: &BTreeMap<String, String>,
+    branch_commits: &BTreeMap<String, String>,
 ) {
     if repository.keeps.is_empty() {
         return;
@@ -39,14 +39,15 @@ pub(super) async fn add_lost(
     for keep in &repository.keeps {
         search.add_version(keep, versions);
         for pointer in keep.pointers(repository.preset) {
-            search.add_pointer(keep, pointer, targets.get(pointer), versions);
+            search.add_pointer(keep, pointer, branch_commits.get(pointer), versions);
         }
         for artifact in versions.iter_mut().filter(|artifact| is_same_version(keep, artifact)) {
-            let unlisted = measure(repository, batch, search.unlisted_files(keep, artifact)).await;
+            let unlisted_files =
+                measure(repository, batch, search.unlisted_files(keep, artifact)).await;
             // A kept layer that no stored manifest mentions means that one platform's manifest is lost, even if the other manifests are
             // stored.
-            artifact.is_listed &= !is_image || unlisted.is_empty();
-            artifact.files.extend(unlisted);
+            artifact.is_listed &= !is_image || unlisted_files.is_empty();
+            artifact.files.extend(unlisted_files);
             artifact.files.sort_by(|file, other| file.name.cmp(&other.name));
             search.mark_kept_and_lost(keep, artifact);
         }
@@ -56,19 +57,19 @@ pub(super) async fn add_lost(
 impl LossSearch<'_> {
     /// Whether a kept path has a stored response or name entry (URL-to-file mapping). A body alone does not count, because clients cannot
     /// reach it.
-    fn is_stored(&self, place: &KeptPlace) -> bool {
-        self.keys_of(place).iter().any(|key| key.form() != KeyForm::Body)
+    fn is_stored(&self, path: &KeptPlace) -> bool {
+        self.keys_of(path).iter().any(|key| key.form() != KeyForm::Body)
     }
 
-    fn keys_of(&self, place: &KeptPlace) -> &[&StoredKey] {
-        self.keys.get(place.key.url()).map(Vec::as_slice).unwrap_or_default()
+    fn keys_of(&self, path: &KeptPlace) -> &[&StoredKey] {
+        self.keys.get(path.key.url()).map(Vec::as_slice).unwrap_or_default()
     }
 
     fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) {
         // Add no entry if all kept paths are stored. A complete version may have no entry of its own, for example one platform of a
         // multi-platform image.
         if versions.iter().any(|artifact| is_same_version(keep, artifact))
-            || keep.stored_places().all(|place| self.is_stored(place))
+            || keep.stored_places().all(|path| self.is_stored(path))
         {
             return;
         }
@@ -76,7 +77,7 @@ impl LossSearch<'_> {
         if self.is_image {
             artifact.name.version = Some(keep.version.clone());
         } else {
-            artifact.name.repository.clone_from(&keep.spelled);
+            artifact.name.repository.clone_from(&keep.typed_name);
         }
         // The new entry replaces the placeholder for layers without a manifest, which has no revision.
         versions.retain(|artifact| artifact.revision.is_some());
@@ -98,31 +99,31 @@ impl LossSearch<'_> {
         if has_moved || versions.iter().any(|artifact| artifact.has_version(Some(pointer))) {
             return;
         }
-        let Some(mut at) = versions.iter().position(|artifact| is_same_version(keep, artifact))
+        let Some(mut index) = versions.iter().position(|artifact| is_same_version(keep, artifact))
         else {
             return;
         };
-        let mut places = keep
-            .stored_places()
-            .filter(|place| pointer_in(*preset, &place.subject) == Some(pointer));
-        let is_lost = target.is_none() && places.any(|place| !self.is_stored(place));
-        let is_rival = |other: &Artifact| {
-            let mut kept = keeps.iter().flat_map(|keep| &keep.places);
-            other.pointers.is_empty() && !kept.any(|place| place.subject.version == other.revision)
+        let mut paths =
+            keep.stored_places().filter(|path| pointer_in(*preset, &path.subject) == Some(pointer));
+        let is_lost = target.is_none() && paths.any(|path| !self.is_stored(path));
+        let is_other_candidate = |other: &Artifact| {
+            let mut kept_paths = keeps.iter().flat_map(|keep| &keep.paths);
+            other.pointers.is_empty()
+                && !kept_paths.any(|path| path.subject.version == other.revision)
         };
-        let is_only = keeps.iter().filter(|keep| keep.pointers(*preset).contains(pointer)).count()
-            == 1
-            && !versions.iter().any(is_rival);
-        if target.is_some() || is_lost && is_only {
+        let is_unambiguous =
+            keeps.iter().filter(|keep| keep.pointers(*preset).contains(pointer)).count() == 1
+                && !versions.iter().any(is_other_candidate);
+        if target.is_some() || is_lost && is_unambiguous {
             // An image is listed once per tag, so clone the entry if it already has a tag.
-            if self.is_image && !versions[at].pointers.is_empty() {
-                versions.push(Artifact { pointers: Vec::new(), ..versions[at].clone() });
-                at = versions.len() - 1;
+            if self.is_image && !versions[index].pointers.is_empty() {
+                versions.push(Artifact { pointers: Vec::new(), ..versions[index].clone() });
+                index = versions.len() - 1;
             }
-            versions[at].name.version = self.is_image.then(|| pointer.to_owned());
-            versions[at].pointers.push(pointer.to_owned());
+            versions[index].name.version = self.is_image.then(|| pointer.to_owned());
+            versions[index].pointers.push(pointer.to_owned());
         }
-        versions[at].has_lost_lists |= is_lost;
+        versions[index].has_lost_lists |= is_lost;
     }
 
     /// Returns the files of `keep` that are missing from `artifact.files`, because no stored response mentions them.
@@ -131,31 +132,32 @@ impl LossSearch<'_> {
         keep: &'a RepositoryKeep,
         artifact: &Artifact,
     ) -> Vec<UnmeasuredFile<'a>> {
-        let mut known: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
+        let mut seen_names: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
         // For models and packages, skip paths that have a stored response. If such a path yielded no file, it is a redirect or belongs to a
         // branch that has moved.
-        let places = keep.stored_places().filter(|place| self.is_image || !self.is_stored(place));
-        let wanted = |place: &'a KeptPlace| {
-            let name = place.subject.file.as_ref().filter(|name| known.insert(*name))?;
-            let response = &place.response;
+        let kept_paths =
+            keep.stored_places().filter(|kept_path| self.is_image || !self.is_stored(kept_path));
+        let to_file = |kept_path: &'a KeptPlace| {
+            let name = kept_path.subject.file.as_ref().filter(|name| seen_names.insert(*name))?;
+            let response = &kept_path.response;
             let base = &self.repository.route.settings.path;
             let blob = ResponseKey::parse(response.blob.as_deref().unwrap_or_default());
-            let path = response.path.strip_prefix(base).filter(|_| place.key.base == 0);
+            let path = response.path.strip_prefix(base).filter(|_| kept_path.key.base == 0);
             Some(UnmeasuredFile {
                 name: name.clone(),
-                path: path.map_or_else(|| self.repository.path_of(&place.key), str::to_owned),
+                path: path.map_or_else(|| self.repository.path_of(&kept_path.key), str::to_owned),
                 content: FileContent {
                     len: Some(response.bytes),
                     digest: blob.digest.and_then(|digest| digest.parse().ok()),
                     etag: None,
                 },
                 root: blob.url,
-                is_named: self.is_stored(place),
-                places: Vec::new(),
-                whole: None,
+                has_name_entry: self.is_stored(kept_path),
+                candidate_keys: Vec::new(),
+                plain_response: None,
             })
         };
-        places.filter_map(wanted).collect()
+        kept_paths.filter_map(to_file).collect()
     }
 
     /// Whether a path that is protected from eviction might still be served after its cached response is lost. The substitute would be a
@@ -177,13 +179,13 @@ impl LossSearch<'_> {
 
     /// Flags the files of `artifact` as kept or lost according to `keep`, and adds the kept cache keys to the artifact.
     fn mark_kept_and_lost(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
-        for place in &keep.places {
-            let KeptPlace { response, subject, key } = place;
+        for path in &keep.paths {
+            let KeptPlace { response, subject, key } = path;
             let files = &mut artifact.files;
-            let is_absent = response.was_stored && !self.is_stored(place);
+            let is_absent = response.was_stored && !self.is_stored(path);
             if let Some(name) = &subject.file {
-                let first = files.partition_point(|file| file.name < *name);
-                for file in files[first..].iter_mut().take_while(|file| file.name == *name) {
+                let first_index = files.partition_point(|file| file.name < *name);
+                for file in files[first_index..].iter_mut().take_while(|file| file.name == *name) {
                     file.is_kept = true;
                     if response.was_stored {
                         file.missing = file.missing.and(Some(MissingReason::Lost));
@@ -196,8 +198,8 @@ impl LossSearch<'_> {
             }
             artifact.has_lost_lists |= is_absent && !self.may_have_substitute(keep, subject);
             if artifact.has_version(pointer_in(self.repository.preset, subject)) {
-                artifact.keys.extend(self.keys_of(place).iter().map(|key| key.key.clone()));
-                artifact.absent.extend(is_absent.then(|| key.clone()));
+                artifact.keys.extend(self.keys_of(path).iter().map(|key| key.key.clone()));
+                artifact.absent_keys.extend(is_absent.then(|| key.clone()));
                 artifact.kept_blobs.extend(response.blob.clone());
             }
         }

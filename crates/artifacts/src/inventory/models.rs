@@ -75,8 +75,8 @@ pub(super) async fn list_versions(
         }
     }
     keys.read_lists(repository, batch).await;
-    let recorded = repository.records_by_version();
-    for model in recorded.values() {
+    let records = repository.records_by_version();
+    for model in records.values() {
         let list = keys.lists.entry(model.version.clone()).or_default();
         list.is_recorded = true;
         for file in &model.files {
@@ -86,10 +86,11 @@ pub(super) async fn list_versions(
         }
     }
     keys.read_names(batch).await;
-    let named = keys.files.values().flatten().filter_map(|name| name.commit.as_ref());
-    let commits: BTreeSet<String> = named.chain(keys.lists.keys()).cloned().collect();
-    let lacks_kept = repository.keeps.iter().any(|keep| !commits.contains(&keep.version));
-    if commits.len() > 1 || lacks_kept || !recorded.is_empty() || keys.pointers.is_empty() {
+    let file_commits =
+        keys.files.values().flatten().filter_map(|name_entry| name_entry.commit.as_ref());
+    let commits: BTreeSet<String> = file_commits.chain(keys.lists.keys()).cloned().collect();
+    let lacks_kept_commit = repository.keeps.iter().any(|keep| !commits.contains(&keep.version));
+    if commits.len() > 1 || lacks_kept_commit || !records.is_empty() || keys.pointers.is_empty() {
         keys.read_descriptions(batch).await;
     }
     for (tag, commit) in tags::overriding_ledger_tags(repository, &keys.sightings.last_seen_ms()) {
@@ -97,22 +98,24 @@ pub(super) async fn list_versions(
     }
     let mut versions = Vec::new();
     for commit in commits {
-        let Some((mut artifact, wanted)) = keys.build_artifact(repository, &commit) else {
+        let Some((mut artifact, unmeasured_files)) = keys.build_artifact(repository, &commit)
+        else {
             continue;
         };
-        artifact.files = measure(repository, batch, wanted).await;
-        let files = recorded.get(&*commit).into_iter().flat_map(|model| &model.files);
-        let omitted: HashSet<_> =
+        artifact.files = measure(repository, batch, unmeasured_files).await;
+        let files = records.get(&*commit).into_iter().flat_map(|model| &model.files);
+        let omitted_names: HashSet<_> =
             files.filter(|file| file.is_omitted).map(|file| &file.name).collect();
-        for file in artifact.files.iter_mut().filter(|file| omitted.contains(&file.name)) {
+        for file in artifact.files.iter_mut().filter(|file| omitted_names.contains(&file.name)) {
             file.missing = file.missing.and(Some(MissingReason::NotChosen));
         }
-        let needed = artifact.files.iter().flat_map(|file| keys.keys_needed_for(&commit, file));
-        artifact.keys.extend(needed.map(|key| key.key.clone()));
+        let needed_keys =
+            artifact.files.iter().flat_map(|file| keys.keys_needed_for(&commit, file));
+        artifact.keys.extend(needed_keys.map(|key| key.key.clone()));
         versions.push(artifact);
     }
-    let targets = keys.pointers.into_iter().map(|(pointer, (_, commit))| (pointer, commit));
-    (drop_leftovers(repository, versions), targets.collect(), keys.sightings)
+    let branch_commits = keys.pointers.into_iter().map(|(pointer, (_, commit))| (pointer, commit));
+    (drop_leftovers(repository, versions), branch_commits.collect(), keys.sightings)
 }
 
 /// Drops removed commits that still appear in `versions` because other versions share their cache keys. A commit counts as removed if all
@@ -121,91 +124,96 @@ fn drop_leftovers(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec
     let is_kept = |artifact: &Artifact| {
         repository.keeps.iter().any(|keep| artifact.has_version(Some(&keep.version)))
     };
-    let (mut named, mut others): (Vec<_>, Vec<_>) = versions.into_iter().partition(|artifact| {
-        artifact.is_listed || !artifact.pointers.is_empty() || is_kept(artifact)
-    });
-    if !others.is_empty() {
-        let needed: HashSet<_> = named.iter().flat_map(|artifact| &artifact.keys).collect();
-        others.retain(|artifact| !artifact.keys.iter().all(|key| needed.contains(key)));
+    let (mut retained_versions, mut candidates): (Vec<_>, Vec<_>) =
+        versions.into_iter().partition(|artifact| {
+            artifact.is_listed || !artifact.pointers.is_empty() || is_kept(artifact)
+        });
+    if !candidates.is_empty() {
+        let needed_keys: HashSet<_> =
+            retained_versions.iter().flat_map(|artifact| &artifact.keys).collect();
+        candidates.retain(|artifact| !artifact.keys.iter().all(|key| needed_keys.contains(key)));
     }
-    named.extend(others);
-    named
+    retained_versions.extend(candidates);
+    retained_versions
 }
 
 impl<'a> ModelKeys<'a> {
     async fn read_lists(&mut self, repository: &StoredRepository, batch: &ProbeBatch) {
         let pages: Vec<_> =
             self.documents.iter().filter(|(key, commit)| is_page_of_list(key, commit)).collect();
-        let findings =
+        let results =
             batch.probe(pages.iter().map(|(key, _)| Probe::Document(key.key.clone()))).await;
-        for ((key, commit), probed) in pages.into_iter().zip(findings) {
-            let Some(Ok(files)) = probed.text().map(|page| ListedFile::all_in(page.as_bytes()))
+        for ((key, commit), result) in pages.into_iter().zip(results) {
+            let Some(Ok(files)) = result.text().map(|page| ListedFile::all_in(page.as_bytes()))
             else {
                 continue;
             };
             let list = self.lists.entry(commit.clone()).or_default();
             for ListedFile { path, len, digest } in files {
-                let known = list.files.entry(path).or_default();
-                *known = FileContent {
+                let content = list.files.entry(path).or_default();
+                *content = FileContent {
                     len: Some(len),
-                    digest: digest.or(known.digest.take()),
+                    digest: digest.or(content.digest.take()),
                     etag: None,
                 };
             }
             list.pages.push(key);
-            record_first_stored(&mut self.stored_ms, commit, &probed);
+            record_first_stored(&mut self.stored_ms, commit, &result);
             list.cursors.insert(cursor_in(key.target()));
-            let link = probed.head.and_then(|head| head.link?.try_into().ok());
-            let fields = link.map(|link| (LINK, link)).into_iter().collect();
-            let next = HubRepository::named(&repository.name).next_page(commit, &fields);
-            list.next_cursors.extend(next.map(|path| cursor_in(&path)));
+            let link = result.head.and_then(|head| head.link?.try_into().ok());
+            let headers = link.map(|link| (LINK, link)).into_iter().collect();
+            let next_page = HubRepository::named(&repository.name).next_page(commit, &headers);
+            list.next_cursors.extend(next_page.map(|path| cursor_in(&path)));
         }
     }
 
     /// Determines the commit, length and digest of each cached file URL. Usually the URL contains the commit, and that commit's file list
     /// gives the digest. The stored response headers are read only if this shortcut fails.
     async fn read_names(&mut self, batch: &ProbeBatch) {
-        let mut unread = Vec::new();
-        let mut branches = HashSet::new();
+        let mut keys_to_probe = Vec::new();
+        let mut seen_branches = HashSet::new();
         for (file, keys) in &mut self.files {
-            let mut is_known = false;
-            for name in keys.iter_mut().filter(|name| name.key.form() == KeyForm::Name) {
-                let listed = self.lists.get(&name.revision).and_then(|list| list.files.get(file));
-                if let Some(content) = listed.filter(|content| content.digest.is_some()) {
-                    name.commit = Some(name.revision.clone());
-                    name.content = content.clone();
-                    is_known = true;
+            let mut has_listed_digest = false;
+            for file_key in keys.iter_mut().filter(|file_key| file_key.key.form() == KeyForm::Name)
+            {
+                let listed_content =
+                    self.lists.get(&file_key.revision).and_then(|list| list.files.get(file));
+                if let Some(content) = listed_content.filter(|content| content.digest.is_some()) {
+                    file_key.commit = Some(file_key.revision.clone());
+                    file_key.content = content.clone();
+                    has_listed_digest = true;
                 }
             }
-            for name in keys
-                .iter_mut()
-                .filter(|name| name.key.form() == KeyForm::Name && name.commit.is_none())
-            {
+            for file_key in keys.iter_mut().filter(|file_key| {
+                file_key.key.form() == KeyForm::Name && file_key.commit.is_none()
+            }) {
                 // Read at least one stored response per branch, because its headers say which commit the branch points to.
-                let is_first =
-                    !branches.contains(&name.revision) && branches.insert(name.revision.clone());
-                if is_first || !is_known || self.lists.len() > 1 {
-                    unread.push(name);
+                let is_first_of_branch = !seen_branches.contains(&file_key.revision)
+                    && seen_branches.insert(file_key.revision.clone());
+                if is_first_of_branch || !has_listed_digest || self.lists.len() > 1 {
+                    keys_to_probe.push(file_key);
                 }
             }
         }
-        let findings =
-            batch.probe(unread.iter().map(|name| Probe::Head(name.key.key.clone()))).await;
-        for (name, probed) in unread.into_iter().zip(findings).filter(|(_, probed)| probed.is_found)
+        let results = batch
+            .probe(keys_to_probe.iter().map(|file_key| Probe::Head(file_key.key.key.clone())))
+            .await;
+        for (file_key, result) in
+            keys_to_probe.into_iter().zip(results).filter(|(_, result)| result.is_found)
         {
-            let stated = probed.head.as_ref().and_then(|head| head.commit.clone());
+            let origin_commit = result.head.as_ref().and_then(|head| head.commit.clone());
             // If the origin reports no commit, use the branch name instead, so that each branch is one version.
-            let commit = stated.unwrap_or_else(|| name.revision.clone());
+            let commit = origin_commit.unwrap_or_else(|| file_key.revision.clone());
             record_pointer(
                 &mut self.pointers,
                 &mut self.sightings,
-                &name.revision,
-                &probed,
+                &file_key.revision,
+                &result,
                 &commit,
             );
-            record_first_stored(&mut self.stored_ms, &commit, &probed);
-            name.commit = Some(commit);
-            name.content = FileContent::from_probe(&probed);
+            record_first_stored(&mut self.stored_ms, &commit, &result);
+            file_key.commit = Some(commit);
+            file_key.content = FileContent::from_probe(&result);
         }
     }
 
@@ -214,13 +222,13 @@ impl<'a> ModelKeys<'a> {
             !is_commit(revision) && !key.target().contains("/tree")
         };
         let documents: Vec<_> = self.documents.iter().filter(is_description).collect();
-        let findings =
+        let results =
             batch.probe(documents.iter().map(|(key, _)| Probe::Document(key.key.clone()))).await;
-        for ((_, revision), probed) in documents.into_iter().zip(findings) {
-            let found =
-                probed.text().and_then(|text| HubRepository::commit_in(text.as_bytes(), revision));
-            if let Some((commit, _)) = found {
-                record_pointer(&mut self.pointers, &mut self.sightings, revision, &probed, &commit);
+        for ((_, revision), result) in documents.into_iter().zip(results) {
+            let resolved_commit =
+                result.text().and_then(|text| HubRepository::commit_in(text.as_bytes(), revision));
+            if let Some((commit, _)) = resolved_commit {
+                record_pointer(&mut self.pointers, &mut self.sightings, revision, &result, &commit);
             }
         }
     }
@@ -237,16 +245,16 @@ impl<'a> ModelKeys<'a> {
     ) -> impl Iterator<Item = &'a StoredKey> {
         let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
         let stem = file.body_key.as_ref().map(|key| ResponseKey::parse(key).stem);
-        let has_name = keys.iter().any(|file_key| file_key.commit.as_deref() == Some(commit));
+        let has_name_entry = keys.iter().any(|file_key| file_key.commit.as_deref() == Some(commit));
         let is_needed = move |file_key: &&FileKey<'_>| {
             let is_borrowed = file_key.revision != commit && Some(file_key.key.stem()) == stem;
-            let is_same = file.digest.is_some() && file_key.content.digest == file.digest;
+            let has_same_digest = file.digest.is_some() && file_key.content.digest == file.digest;
             match file_key.key.form() {
                 KeyForm::Body => is_borrowed,
                 // The other revision's URL mapping is needed along with its body, because a mirror looks for a body only in revisions that
                 // have a mapping.
-                _ if is_borrowed => is_same || file_key.commit.is_none(),
-                _ => is_same && !has_name,
+                _ if is_borrowed => has_same_digest || file_key.commit.is_none(),
+                _ => has_same_digest && !has_name_entry,
             }
         };
         keys.iter().filter(is_needed).map(|file_key| file_key.key)
@@ -259,77 +267,80 @@ impl<'a> ModelKeys<'a> {
         commit: &str,
     ) -> Option<(Artifact, Vec<UnmeasuredFile<'a>>)> {
         let list = self.lists.get(commit);
-        let is_in_commit = |name: &&FileKey<'_>| name.commit.as_deref() == Some(commit);
+        let is_in_commit = |name_entry: &&FileKey<'_>| name_entry.commit.as_deref() == Some(commit);
         let mut contents: BTreeMap<&String, &FileContent> =
             list.iter().flat_map(|list| &list.files).collect();
-        for (file, names) in &self.files {
-            contents.extend(names.iter().find(is_in_commit).map(|name| (file, &name.content)));
+        for (file, file_keys) in &self.files {
+            contents.extend(
+                file_keys.iter().find(is_in_commit).map(|name_entry| (file, &name_entry.content)),
+            );
         }
-        let named = || self.files.values().flatten().find(is_in_commit).map(|name| name.key);
-        let sample = named().or(list.and_then(|list| list.pages.first().copied()))?;
+        let first_file_key =
+            || self.files.values().flatten().find(is_in_commit).map(|name_entry| name_entry.key);
+        let sample_key = first_file_key().or(list.and_then(|list| list.pages.first().copied()))?;
         let mut artifact = repository.empty_artifact(Some(commit.to_owned()));
-        artifact.name.repository = spelled_name(repository, sample);
+        artifact.name.repository = spelled_name(repository, sample_key);
         artifact.stored_ms = self.stored_ms.get(commit).copied().filter(|ms| *ms > 0);
         let pointers = self.pointers.iter().filter(|(_, (_, target))| *target == commit);
         artifact.pointers = pointers.map(|(pointer, _)| pointer.clone()).collect();
-        let names_commit =
+        let refers_to_commit =
             |revision: &String| *revision == commit || artifact.pointers.contains(revision);
         let folder = format!("{}/resolve/{commit}/", artifact.name.repository);
-        let wanted = |(file, content): (&String, &FileContent)| {
+        let unmeasured_files = |(file, content): (&String, &FileContent)| {
             let keys = self.files.get(file).map_or(&[][..], Vec::as_slice);
-            let opens = |name: &FileKey<'_>| {
-                is_in_commit(&name)
-                    || content.digest.is_some() && name.content.digest == content.digest
+            let maps_to_file = |name_entry: &FileKey<'_>| {
+                is_in_commit(&name_entry)
+                    || content.digest.is_some() && name_entry.content.digest == content.digest
             };
-            let encoded = utf8_percent_encode(file, DELIMITERS).to_string();
-            let target = format!("{folder}{}", spelling::path(&encoded));
+            let encoded_name = utf8_percent_encode(file, DELIMITERS).to_string();
+            let target = format!("{folder}{}", spelling::path(&encoded_name));
             let has_body = keys.iter().any(|file_key| file_key.key.form() == KeyForm::Body);
-            let mut places: Vec<_> = keys
+            let mut candidate_keys: Vec<_> = keys
                 .iter()
                 .filter(|file_key| file_key.key.form() == KeyForm::Body || !has_body)
                 .collect();
             // Try this version's own URLs first. The first complete body is used, and a version that has its own copy should not depend on
             // another version's.
-            places.sort_by_key(|file_key| !names_commit(&file_key.revision));
+            candidate_keys.sort_by_key(|file_key| !refers_to_commit(&file_key.revision));
             UnmeasuredFile {
                 name: file.clone(),
-                path: repository.path_on_same_origin(sample, &target),
+                path: repository.path_on_same_origin(sample_key, &target),
                 content: content.clone(),
-                root: sample.root(),
-                is_named: keys.iter().any(opens),
-                places: places.into_iter().map(|file_key| file_key.key).collect(),
-                whole: None,
+                root: sample_key.root(),
+                has_name_entry: keys.iter().any(maps_to_file),
+                candidate_keys: candidate_keys.into_iter().map(|file_key| file_key.key).collect(),
+                plain_response: None,
             }
         };
-        let wanted = contents.into_iter().map(wanted).collect();
+        let unmeasured_files = contents.into_iter().map(unmeasured_files).collect();
         artifact.is_listed = list.is_some_and(|list| {
             list.is_recorded
                 || list.cursors.contains("") && list.next_cursors.is_subset(&list.cursors)
         });
-        for (key, _) in self.documents.iter().filter(|(_, revision)| names_commit(revision)) {
+        for (key, _) in self.documents.iter().filter(|(_, revision)| refers_to_commit(revision)) {
             artifact.documents.push(repository.document(key));
             artifact.keys.push(key.key.clone());
         }
-        let is_of_version = |file_key: &&FileKey<'_>| {
-            file_key
-                .commit
-                .as_ref()
-                .map_or_else(|| names_commit(&file_key.revision), |of| *of == commit)
+        let belongs_to_version = |file_key: &&FileKey<'_>| {
+            file_key.commit.as_ref().map_or_else(
+                || refers_to_commit(&file_key.revision),
+                |key_commit| *key_commit == commit,
+            )
         };
         artifact.keys.extend(
             self.files
                 .values()
                 .flatten()
-                .filter(is_of_version)
+                .filter(belongs_to_version)
                 .map(|file_key| file_key.key.key.clone()),
         );
-        Some((artifact, wanted))
+        Some((artifact, unmeasured_files))
     }
 }
 
-fn record_first_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &ProbeResult) {
-    let first_ms = times.entry(commit.to_owned()).or_insert(u64::MAX);
-    *first_ms = probed.stored_ms().min(*first_ms);
+fn record_first_stored(stored_ms: &mut BTreeMap<String, u64>, commit: &str, result: &ProbeResult) {
+    let first_ms = stored_ms.entry(commit.to_owned()).or_insert(u64::MAX);
+    *first_ms = result.stored_ms().min(*first_ms);
 }
 
 /// Records that the branch or tag `revision` points to `commit`. In `pointers`, the most recently stored response wins.
@@ -337,14 +348,14 @@ fn record_pointer(
     pointers: &mut BTreeMap<String, (u64, String)>,
     sightings: &mut TagSightings,
     revision: &str,
-    probed: &ProbeResult,
+    result: &ProbeResult,
     commit: &str,
 ) {
     if !is_commit(revision) {
-        sightings.add(revision, commit, probed.sent_ms());
-        let known = pointers.entry(revision.to_owned()).or_default();
-        if known.0 <= probed.stored_ms() {
-            *known = (probed.stored_ms(), commit.to_owned());
+        sightings.add(revision, commit, result.sent_ms());
+        let latest_target = pointers.entry(revision.to_owned()).or_default();
+        if latest_target.0 <= result.stored_ms() {
+            *latest_target = (result.stored_ms(), commit.to_owned());
         }
     }
 }

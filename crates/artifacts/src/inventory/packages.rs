@@ -18,40 +18,41 @@ pub(super) async fn list_versions(
     batch: &ProbeBatch,
 ) -> Vec<Artifact> {
     let keys: Vec<_> = repository.subjects().collect();
-    let findings = batch.probe(keys.iter().map(|(key, _)| Probe::Head(key.key.clone()))).await;
+    let results = batch.probe(keys.iter().map(|(key, _)| Probe::Head(key.key.clone()))).await;
     let mut files: BTreeMap<String, BTreeMap<_, FoundKeys<'_>>> = BTreeMap::new();
     let mut documents: BTreeMap<Option<String>, Vec<&StoredKey>> = BTreeMap::new();
-    for ((key, subject), probed) in
-        keys.into_iter().zip(findings).filter(|(_, probed)| probed.is_found)
+    for ((key, subject), result) in
+        keys.into_iter().zip(results).filter(|(_, result)| result.is_found)
     {
         match (subject.version, subject.file) {
             (Some(version), Some(file)) => {
                 // Identify a file by its path as well as its name, because two indexes may have different files with the same name.
                 let file = (file, spelling::path(&key.place().path).into_owned());
-                files.entry(version).or_default().entry(file).or_default().push((key, probed));
+                files.entry(version).or_default().entry(file).or_default().push((key, result));
             }
             (version, _) => documents.entry(version).or_default().push(key),
         }
     }
     // Only imported versions count as listed without a stored index page. Other recorded versions are shown only to clients that can read a
     // stored page.
-    let imported =
+    let imported_versions =
         repository.records.iter().filter(|record| record.reason == RecordReason::Imported);
-    let imported: HashSet<_> = imported.map(|record| &record.artifact.version).collect();
+    let imported_versions: HashSet<_> =
+        imported_versions.map(|record| &record.artifact.version).collect();
     let kept_paths: HashSet<_> = repository
         .keeps
         .iter()
         .flat_map(RepositoryKeep::stored_places)
-        .map(|place| repository.path_of(&place.key))
+        .map(|path| repository.path_of(&path.key))
         .collect();
     let mut versions = Vec::new();
     for (version, files) in files {
         let mut artifact = repository.empty_artifact(Some(version.clone()));
-        let times = files.values().flatten().map(|(_, probed)| probed.stored_ms());
+        let times = files.values().flatten().map(|(_, result)| result.stored_ms());
         artifact.stored_ms = times.filter(|ms| *ms > 0).min();
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
-            || imported.contains(&version)
+            || imported_versions.contains(&version)
             || !repository.preset.has_index_pages();
         for key in pages.chain(documents.get(&Some(version)).into_iter().flatten()) {
             artifact.keys.push(key.key.clone());
@@ -60,15 +61,17 @@ pub(super) async fn list_versions(
                 .extend((key.form() != KeyForm::Name).then(|| repository.document(key)));
         }
         artifact.keys.extend(files.values().flatten().map(|(key, _)| key.key.clone()));
-        let wanted = files
+        let unmeasured_files = files
             .into_iter()
             .filter_map(|((name, _), keys)| file_from_keys(repository, name, keys))
             .collect();
-        artifact.files = measure(repository, batch, wanted).await;
-        let whole = artifact.files.iter().filter(|file| file.missing.is_none());
-        let whole: HashSet<_> = whole.map(|file| file.name.clone()).collect();
+        artifact.files = measure(repository, batch, unmeasured_files).await;
+        let complete_files = artifact.files.iter().filter(|file| file.missing.is_none());
+        let complete_files: HashSet<_> = complete_files.map(|file| file.name.clone()).collect();
         artifact.files.retain(|file| {
-            file.missing.is_none() || !whole.contains(&file.name) || kept_paths.contains(&file.path)
+            file.missing.is_none()
+                || !complete_files.contains(&file.name)
+                || kept_paths.contains(&file.path)
         });
         versions.push(artifact);
     }
@@ -80,19 +83,19 @@ fn file_from_keys<'a>(
     name: String,
     keys: FoundKeys<'a>,
 ) -> Option<UnmeasuredFile<'a>> {
-    let (wholes, others): (Vec<_>, Vec<_>) =
+    let (plain_responses, other_keys): (Vec<_>, Vec<_>) =
         keys.into_iter().partition(|(key, _)| key.form() == KeyForm::Whole);
-    let names = || others.iter().filter(|(key, _)| key.form() == KeyForm::Name);
-    let whole = wholes.into_iter().max_by_key(|(_, probed)| probed.stored_bytes);
-    let (key, probed) = whole
+    let name_entries = || other_keys.iter().filter(|(key, _)| key.form() == KeyForm::Name);
+    let plain_response = plain_responses.into_iter().max_by_key(|(_, result)| result.stored_bytes);
+    let (key, result) = plain_response
         .as_ref()
-        .or(names().max_by_key(|(_, probed)| probed.stored_ms()))
-        .or(others.first())?;
+        .or(name_entries().max_by_key(|(_, result)| result.stored_ms()))
+        .or(other_keys.first())?;
     let key: &'a StoredKey = key;
-    let content = FileContent::from_probe(probed);
-    let is_named = names().next().is_some();
-    let has_body = others.iter().any(|(key, _)| key.form() == KeyForm::Body);
-    let places = others
+    let content = FileContent::from_probe(result);
+    let has_name_entry = name_entries().next().is_some();
+    let has_body = other_keys.iter().any(|(key, _)| key.form() == KeyForm::Body);
+    let candidate_keys = other_keys
         .iter()
         .map(|(key, _)| *key)
         .filter(|key| key.form() == KeyForm::Body || !has_body)
@@ -102,8 +105,8 @@ fn file_from_keys<'a>(
         path: repository.path_of(key),
         content,
         root: key.root(),
-        is_named,
-        places,
-        whole,
+        has_name_entry,
+        candidate_keys,
+        plain_response,
     })
 }

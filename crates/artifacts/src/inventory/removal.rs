@@ -32,7 +32,7 @@ pub struct RemovalPlan {
     /// branch or tag. Empty if there is a match.
     pub candidates: Vec<String>,
     /// The cache keys to purge whose URL refers to a branch or tag, rather than to a fixed commit or digest.
-    pub(crate) pointers: HashSet<String>,
+    pub(crate) tag_keys: HashSet<String>,
     /// The key prefixes that must not be removed: the remaining URLs of the selected repositories, and blobs that other URLs refer to.
     pub(crate) spared_stems: HashSet<String>,
     /// The revisions, tags and digests to remove, if a single version was requested. A member that is unreachable now uses this list to
@@ -60,17 +60,17 @@ pub struct RecordRemoval {
 impl RecordRemoval {
     /// Creates a removal of `versions` and `tags`. Returns `None` if there is nothing to remove from the ledger.
     fn for_repository(
-        stored: &StoredRepository,
+        stored_repository: &StoredRepository,
         versions: BTreeSet<String>,
         tags: BTreeSet<String>,
     ) -> Option<Self> {
         let mirror = MirrorId::new(
-            RecordKind::of(stored.preset.about().name)?.name(),
-            &stored.route.root()?,
+            RecordKind::of(stored_repository.preset.about().name)?.name(),
+            &stored_repository.route.root()?,
         );
-        let repository = RepositoryId::new(mirror, &stored.name);
+        let repository = RepositoryId::new(mirror, &stored_repository.name);
         (versions.len() + tags.len() > 0).then(|| Self {
-            name: stored.empty_artifact(None).name,
+            name: stored_repository.empty_artifact(None).name,
             versions,
             repository,
             tags,
@@ -87,12 +87,12 @@ struct RemovalPlanner<'a> {
     /// Whether a member is unreachable. That member may store versions that the plan does not know about.
     lacks_member: bool,
     /// For `prune`, the only revisions to remove from the repository being processed. `None` for an ordinary removal by name.
-    chosen: Option<HashSet<String>>,
+    pruned_revisions: Option<HashSet<String>>,
     plan: RemovalPlan,
     /// The keys of the blobs that must remain, because URLs outside the removal refer to them.
-    shared: HashSet<String>,
+    shared_blobs: HashSet<String>,
     /// Single-key purges, grouped by key prefix. Each group can be replaced by one purge of its prefix.
-    folders: BTreeMap<String, Vec<Purge>>,
+    purges_by_prefix: BTreeMap<String, Vec<Purge>>,
 }
 
 impl Inventory<'_> {
@@ -101,20 +101,20 @@ impl Inventory<'_> {
         &self,
         kind: &'static dyn Preset,
     ) -> Result<Vec<RecordRemoval>, InventoryError> {
-        let mut unused = Vec::new();
-        self.for_each_repository(&ArtifactName::all(kind), &mut |repository, rows| {
+        let mut removals = Vec::new();
+        self.for_each_repository(&ArtifactName::all(kind), &mut |repository, artifacts| {
             let mut versions: BTreeSet<_> =
                 repository.records_by_version().into_keys().map(str::to_owned).collect();
-            for used in rows
+            for used_version in artifacts
                 .iter()
                 .flat_map(|artifact| &artifact.revision)
                 .chain(repository.keeps.iter().map(|keep| &keep.version))
             {
-                versions.remove(used);
+                versions.remove(used_version);
             }
-            unused.extend(RecordRemoval::for_repository(repository, versions, BTreeSet::new()));
+            removals.extend(RecordRemoval::for_repository(repository, versions, BTreeSet::new()));
         })?;
-        Ok(unused)
+        Ok(removals)
     }
 
     /// Plans the removal of all artifacts that match `name`. Also scans the other repositories, because the blobs that they share must
@@ -128,28 +128,38 @@ impl Inventory<'_> {
         name: &ArtifactName,
         is_soft: bool,
     ) -> Result<RemovalPlan, InventoryError> {
-        let all = ArtifactName::all(name.kind);
-        let mut sharers =
-            if name.kind.has_blobs() { self.with_unkept_names(&all)? } else { HashSet::new() };
-        sharers.retain(|repository| !name.selects(repository));
-        let scope = if sharers.is_empty() { name } else { &all };
-        let is_wanted = |repository: &str| name.selects(repository) || sharers.contains(repository);
+        let kind_prefix = ArtifactName::all(name.kind);
+        let mut other_repositories = if name.kind.has_blobs() {
+            self.with_unkept_names(&kind_prefix)?
+        } else {
+            HashSet::new()
+        };
+        other_repositories.retain(|repository| !name.selects(repository));
+        let scope = if other_repositories.is_empty() { name } else { &kind_prefix };
+        let is_wanted =
+            |repository: &str| name.selects(repository) || other_repositories.contains(repository);
         let mut inventory = *self;
         inventory.is_wanted = &is_wanted;
         let plan_with = |lacks_member| {
-            let shared = HashSet::new();
-            let folders = BTreeMap::new();
+            let shared_blobs = HashSet::new();
+            let purges_by_prefix = BTreeMap::new();
             let plan = RemovalPlan::default();
-            let mut planner =
-                RemovalPlanner { name, lacks_member, chosen: None, plan, shared, folders };
+            let mut planner = RemovalPlanner {
+                name,
+                lacks_member,
+                pruned_revisions: None,
+                plan,
+                shared_blobs,
+                purges_by_prefix,
+            };
             inventory.for_each_repository(scope, &mut |repository, versions| {
                 planner.add(repository, versions);
             })?;
-            let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
-            folders.retain(|_, keys| !keys.is_empty());
-            plan.names.extend(folders.into_keys().map(Purge::Prefix));
-            plan.blobs.retain(|key| !is_soft && !shared.contains(key));
-            plan.spared_stems.extend(shared);
+            let RemovalPlanner { mut plan, shared_blobs, mut purges_by_prefix, .. } = planner;
+            purges_by_prefix.retain(|_, purges| !purges.is_empty());
+            plan.names.extend(purges_by_prefix.into_keys().map(Purge::Prefix));
+            plan.blobs.retain(|key| !is_soft && !shared_blobs.contains(key));
+            plan.spared_stems.extend(shared_blobs);
             Ok(plan)
         };
         // A member may stop responding at any point of the scan. Assume that all are reachable, and plan again if one is missing at the
@@ -166,47 +176,55 @@ impl Inventory<'_> {
         names: &[ArtifactName],
         mut choose: impl FnMut(&[Artifact]) -> HashSet<String>,
     ) -> Result<RemovalPlan, InventoryError> {
-        let Some(first) = names.first() else { return Ok(plan) };
-        let all = ArtifactName::all(first.kind);
+        let Some(first_name) = names.first() else { return Ok(plan) };
+        let kind_prefix = ArtifactName::all(first_name.kind);
         let is_selected = |repository: &str| names.iter().any(|name| name.selects(repository));
-        let mut sharers =
-            if all.kind.has_blobs() { self.with_unkept_names(&all)? } else { HashSet::new() };
-        sharers.retain(|repository| !is_selected(repository));
-        let scope = if sharers.is_empty() && names.len() == 1 { first } else { &all };
-        let is_wanted = |repository: &str| is_selected(repository) || sharers.contains(repository);
+        let mut other_repositories = if kind_prefix.kind.has_blobs() {
+            self.with_unkept_names(&kind_prefix)?
+        } else {
+            HashSet::new()
+        };
+        other_repositories.retain(|repository| !is_selected(repository));
+        let scope = if other_repositories.is_empty() && names.len() == 1 {
+            first_name
+        } else {
+            &kind_prefix
+        };
+        let is_wanted =
+            |repository: &str| is_selected(repository) || other_repositories.contains(repository);
         let mut inventory = *self;
         inventory.is_wanted = &is_wanted;
         let mut planner = RemovalPlanner {
-            name: &all,
+            name: &kind_prefix,
             lacks_member: false,
-            chosen: None,
+            pruned_revisions: None,
             plan,
-            shared: HashSet::new(),
-            folders: BTreeMap::new(),
+            shared_blobs: HashSet::new(),
+            purges_by_prefix: BTreeMap::new(),
         };
         inventory.for_each_repository(scope, &mut |repository, versions| {
-            let chosen =
+            let pruned_revisions =
                 if is_selected(&repository.name) { choose(&versions) } else { HashSet::new() };
-            planner.chosen = Some(chosen);
+            planner.pruned_revisions = Some(pruned_revisions);
             planner.add(repository, versions);
         })?;
-        let RemovalPlanner { mut plan, shared, .. } = planner;
-        plan.blobs.retain(|key| !shared.contains(key));
-        plan.spared_stems.extend(shared);
+        let RemovalPlanner { mut plan, shared_blobs, .. } = planner;
+        plan.blobs.retain(|key| !shared_blobs.contains(key));
+        plan.spared_stems.extend(shared_blobs);
         // Do not force the purge of tag URLs, because that would also remove the tag from the version that it points to now.
-        plan.pointers.clear();
+        plan.tag_keys.clear();
         Ok(plan)
     }
 
     /// Returns the keys of the blobs that cached URLs still refer to. If all of a blob's URLs are kept (protected from eviction), the
     /// result may omit the blob, because the ledger tracks it separately.
     pub(crate) fn referenced_blobs(&self) -> Result<HashSet<String>, InventoryError> {
-        let mut named = HashSet::new();
+        let mut blobs = HashSet::new();
         for kind in self.kinds().into_iter().filter(|kind| kind.has_blobs()) {
-            let nothing = ArtifactName { is_beginning: false, ..ArtifactName::all(kind) };
-            named.extend(self.plan_removal(&nothing, false)?.spared_stems);
+            let empty_selection = ArtifactName { is_beginning: false, ..ArtifactName::all(kind) };
+            blobs.extend(self.plan_removal(&empty_selection, false)?.spared_stems);
         }
-        Ok(named)
+        Ok(blobs)
     }
 }
 
@@ -223,153 +241,172 @@ impl RemovalPlan {
 
 impl RemovalPlanner<'_> {
     fn should_remove(&self, artifact: &Artifact) -> bool {
-        match &self.chosen {
-            Some(chosen) => {
-                artifact.revision.as_ref().is_some_and(|revision| chosen.contains(revision))
-            }
+        match &self.pruned_revisions {
+            Some(pruned_revisions) => artifact
+                .revision
+                .as_ref()
+                .is_some_and(|revision| pruned_revisions.contains(revision)),
             None => artifact.has_version(self.name.version.as_deref()),
         }
     }
 
     fn add(&mut self, repository: &StoredRepository, versions: Vec<Artifact>) {
         let is_selected = self.name.selects(&repository.name)
-            && !self.chosen.as_ref().is_some_and(HashSet::is_empty);
+            && !self.pruned_revisions.as_ref().is_some_and(HashSet::is_empty);
         let version = self.name.version.as_deref();
         // A signature or other attachment is removed or retained together with its image, unless the user named the attachment itself.
-        let is_named =
+        let is_requested =
             |artifact: &Artifact| is_selected && version.is_some() && artifact.has_version(version);
-        let versions =
-            versions.into_iter().filter(|artifact| !artifact.is_attached || is_named(artifact));
-        let (going, staying): (Vec<_>, Vec<_>) =
+        let versions = versions
+            .into_iter()
+            .filter(|artifact| !artifact.is_attachment || is_requested(artifact));
+        let (to_remove, to_retain): (Vec<_>, Vec<_>) =
             versions.partition(|artifact| is_selected && self.should_remove(artifact));
-        let is_last = staying.is_empty() && !going.is_empty() && !self.lacks_member;
-        let is_whole = is_selected && self.chosen.is_none() && (version.is_none() || is_last);
-        if let Some(pointer) = version.filter(|_| is_selected && going.is_empty()) {
+        let removes_last_version =
+            to_retain.is_empty() && !to_remove.is_empty() && !self.lacks_member;
+        let removes_repository = is_selected
+            && self.pruned_revisions.is_none()
+            && (version.is_none() || removes_last_version);
+        if let Some(pointer) = version.filter(|_| is_selected && to_remove.is_empty()) {
             let keeps = repository
                 .keeps
                 .iter()
                 .filter(|keep| keep.pointers(repository.preset).contains(pointer));
             self.plan.candidates.extend(keeps.map(|keep| keep.version.clone()));
         }
-        let mut keys: HashSet<_> = going.iter().flat_map(|artifact| &artifact.keys).collect();
-        let mut absent: BTreeMap<_, _> = going
+        let mut removed_keys: HashSet<_> =
+            to_remove.iter().flat_map(|artifact| &artifact.keys).collect();
+        let mut absent_keys: BTreeMap<_, _> = to_remove
             .iter()
-            .flat_map(|artifact| &artifact.absent)
+            .flat_map(|artifact| &artifact.absent_keys)
             .map(|key| (key.url(), key))
             .collect();
-        for key in staying.iter().flat_map(|artifact| &artifact.keys) {
-            keys.remove(key);
-            absent.remove(ResponseKey::parse(key).url);
+        for key in to_retain.iter().flat_map(|artifact| &artifact.keys) {
+            removed_keys.remove(key);
+            absent_keys.remove(ResponseKey::parse(key).url);
         }
-        let attached = going
+        let attachment_keys = to_remove
             .iter()
-            .filter(|artifact| artifact.is_attached)
+            .filter(|artifact| artifact.is_attachment)
             .flat_map(|artifact| &artifact.keys);
-        keys.extend(attached.filter(|key| key.contains("/manifests/")));
-        for key in staying.iter().flat_map(|artifact| &artifact.absent) {
-            absent.remove(key.url());
+        removed_keys.extend(attachment_keys.filter(|key| key.contains("/manifests/")));
+        for key in to_retain.iter().flat_map(|artifact| &artifact.absent_keys) {
+            absent_keys.remove(key.url());
             self.spare(key);
         }
         let recorded_urls = if is_selected {
-            self.add_records(repository, &going, &staying)
+            self.add_records(repository, &to_remove, &to_retain)
         } else {
             HashSet::new()
         };
         // Ignore the placeholder entry for layers without a manifest, because it may list layers of a recorded image that is being removed.
         // The loop below still protects the blob of every URL that remains.
-        let staying_versions = || staying.iter().filter(|artifact| artifact.revision.is_some());
-        let staying_keys: HashSet<_> = staying_versions()
+        let retained_versions = || to_retain.iter().filter(|artifact| artifact.revision.is_some());
+        let retained_keys: HashSet<_> = retained_versions()
             .flat_map(|artifact| &artifact.keys)
             .filter(|_| !recorded_urls.is_empty())
             .collect();
-        let is_left_over =
-            |key: &StoredKey| recorded_urls.contains(key.url()) && !staying_keys.contains(&key.key);
+        let is_left_over = |key: &StoredKey| {
+            recorded_urls.contains(key.url()) && !retained_keys.contains(&key.key)
+        };
         for key in &repository.keys {
             let blob = blob_in_path(repository, key);
-            if !is_whole && !keys.contains(&key.key) && !is_left_over(key) {
-                self.shared.extend(blob);
+            if !removes_repository && !removed_keys.contains(&key.key) && !is_left_over(key) {
+                self.shared_blobs.extend(blob);
                 self.spare(key);
                 self.plan.spared_stems.extend(is_selected.then(|| key.url().to_owned()));
             } else {
-                self.purges_for(repository, key, is_whole).push(Purge::Key(key.key.clone()));
+                self.purges_for(repository, key, removes_repository)
+                    .push(Purge::Key(key.key.clone()));
                 self.plan.blobs.extend(blob);
                 let subject = repository.preset.subject(&key.place());
                 let is_pointer = subject
                     .is_some_and(|subject| pointer_in(repository.preset, &subject).is_some());
-                self.plan.pointers.extend(is_pointer.then(|| key.key.clone()));
+                self.plan.tag_keys.extend(is_pointer.then(|| key.key.clone()));
                 self.plan.objects += 1;
             }
         }
         // Do not purge URLs that a remaining version needs. Versions of an image that share a layer use the same URL for it.
         let needed: HashSet<_> =
-            staying.iter().flat_map(|artifact| &artifact.files).map(|file| &file.path).collect();
-        absent.retain(|_, key| !needed.contains(&repository.path_of(key)));
-        for key in absent.into_values() {
-            self.purges_for(repository, key, is_whole)
+            to_retain.iter().flat_map(|artifact| &artifact.files).map(|file| &file.path).collect();
+        absent_keys.retain(|_, key| !needed.contains(&repository.path_of(key)));
+        for key in absent_keys.into_values() {
+            self.purges_for(repository, key, removes_repository)
                 .extend([Purge::Key(key.key.clone()), Purge::Prefix(format!("{}#", key.key))]);
         }
-        let pruned =
-            going.first().filter(|_| self.chosen.is_some() && repository.preset.has_blobs());
-        if is_selected && version.is_some() || pruned.is_some() {
-            let needed: HashSet<_> = staying.iter().flat_map(references_of).collect();
-            let references =
-                going.iter().flat_map(references_of).filter(|text| !needed.contains(text));
+        let first_pruned = to_remove
+            .first()
+            .filter(|_| self.pruned_revisions.is_some() && repository.preset.has_blobs());
+        if is_selected && version.is_some() || first_pruned.is_some() {
+            let needed: HashSet<_> = to_retain.iter().flat_map(references_of).collect();
+            let references = to_remove
+                .iter()
+                .flat_map(references_of)
+                .filter(|reference| !needed.contains(reference));
             let references = references.map(str::to_owned);
-            match pruned.map(Artifact::versioned_name) {
+            match first_pruned.map(Artifact::versioned_name) {
                 Some(name) => self.plan.pruned_references.push((name, references.collect())),
                 None => self.plan.references.extend(references),
             }
         }
         // Also free stored blobs that no URL maps to. After a branch has moved, only the old commit's file list refers to them.
-        let freed = going
+        let freed_blobs = to_remove
             .iter()
-            .flat_map(|artifact| blobs_of(artifact, |file| file.is_named || file.has_body));
-        self.plan.blobs.extend(freed);
-        self.shared.extend(
-            staying_versions().flat_map(|artifact| blobs_of(artifact, |file| file.is_named)),
+            .flat_map(|artifact| blobs_of(artifact, |file| file.has_name_entry || file.has_body));
+        self.plan.blobs.extend(freed_blobs);
+        self.shared_blobs.extend(
+            retained_versions().flat_map(|artifact| blobs_of(artifact, |file| file.has_name_entry)),
         );
 
-        self.plan.artifacts.extend(going);
+        self.plan.artifacts.extend(to_remove);
     }
 
-    /// Plans the removal of versions from the ledger. `going` lists the cached versions to remove, and `staying` those to retain. A removed
+    /// Plans the removal of versions from the ledger. `to_remove` lists the cached versions to remove, and `to_retain` those to retain. A removed
     /// version may be in the ledger without having been found in any cache. Returns the file URLs of such versions, which must be purged
     /// too.
     fn add_records(
         &mut self,
         repository: &StoredRepository,
-        going: &[Artifact],
-        staying: &[Artifact],
+        to_remove: &[Artifact],
+        to_retain: &[Artifact],
     ) -> HashSet<String> {
         let mut urls = HashSet::new();
-        let [gone, left]: [HashSet<_>; 2] = [going, staying]
-            .map(|all| all.iter().filter_map(|artifact| artifact.revision.as_ref()).collect());
-        let kept = repository.keeps.iter().map(|keep| &keep.version);
-        let mut versions: BTreeSet<_> = kept
-            .filter(|version| gone.contains(version) && !left.contains(version))
+        let [removed_revisions, retained_revisions]: [HashSet<_>; 2] =
+            [to_remove, to_retain].map(|artifacts| {
+                artifacts.iter().filter_map(|artifact| artifact.revision.as_ref()).collect()
+            });
+        let kept_versions = repository.keeps.iter().map(|keep| &keep.version);
+        let mut versions: BTreeSet<_> = kept_versions
+            .filter(|version| {
+                removed_revisions.contains(version) && !retained_revisions.contains(version)
+            })
             .cloned()
             .collect();
         for StoredRecord { artifact, tags, .. } in &repository.records {
-            let is_named = self.chosen.is_none()
+            let is_requested = self.pruned_revisions.is_none()
                 && self.name.version.as_ref().is_none_or(|version| {
                     *version == artifact.version
                         || repository.preset.has_blobs() && tags.contains_key(version)
                 });
-            if (is_named || gone.contains(&artifact.version)) && !left.contains(&artifact.version) {
+            if (is_requested || removed_revisions.contains(&artifact.version))
+                && !retained_revisions.contains(&artifact.version)
+            {
                 versions.insert(artifact.version.clone());
-                let files = artifact.chosen_files().filter(|_| !gone.contains(&artifact.version));
+                let files = artifact
+                    .chosen_files()
+                    .filter(|_| !removed_revisions.contains(&artifact.version));
                 for file in files {
-                    let Some(place) =
+                    let Some(path) =
                         KeepablePath::below(&repository.route, &artifact.path_of(file))
                     else {
                         continue;
                     };
-                    self.plan.blobs.extend(place.blob(Some(&file.digest.to_string())));
-                    urls.insert(place.stem());
+                    self.plan.blobs.extend(path.blob(Some(&file.digest.to_string())));
+                    urls.insert(path.stem());
                 }
             }
         }
-        let tags = going
+        let tags = to_remove
             .iter()
             .filter(|_| !repository.records.is_empty())
             .flat_map(|artifact| artifact.pointers.clone());
@@ -384,22 +421,22 @@ impl RemovalPlanner<'_> {
     /// Ensures that `key` survives: if a planned prefix purge covers it, replaces that purge with single-key purges. For example, purging
     /// the layers of the image `app` by prefix would also hit an image named `app/blobs`.
     fn spare(&mut self, key: &StoredKey) {
-        let folder = self.folders.range_mut::<String, _>(..=&key.key).next_back();
-        if let Some((_, purges)) = folder.filter(|(prefix, _)| key.key.starts_with(*prefix)) {
+        let prefix_group = self.purges_by_prefix.range_mut::<String, _>(..=&key.key).next_back();
+        if let Some((_, purges)) = prefix_group.filter(|(prefix, _)| key.key.starts_with(*prefix)) {
             self.plan.names.append(purges);
         }
     }
 
-    /// Returns the list to which the caller should add the purge of `key`. If the whole repository is removed (`is_whole`), keys are
+    /// Returns the list to which the caller should add the purge of `key`. If the whole repository is removed (`removes_repository`), keys are
     /// grouped by prefix where possible, so that each group can become one prefix purge.
     fn purges_for(
         &mut self,
         repository: &StoredRepository,
         key: &StoredKey,
-        is_whole: bool,
+        removes_repository: bool,
     ) -> &mut Vec<Purge> {
-        match repository_prefix(repository, key).filter(|_| is_whole) {
-            Some(folder) => self.folders.entry(folder).or_default(),
+        match repository_prefix(repository, key).filter(|_| removes_repository) {
+            Some(prefix) => self.purges_by_prefix.entry(prefix).or_default(),
             None => &mut self.plan.names,
         }
     }
@@ -415,15 +452,15 @@ fn references_of(artifact: &Artifact) -> impl Iterator<Item = &str> {
     artifact.revision.iter().chain(&artifact.pointers).map(String::as_str).chain(digests)
 }
 
-/// Returns the keys of an artifact's blobs: its manifests, its kept blobs, and the files for which `counts` returns `true`.
+/// Returns the keys of an artifact's blobs: its manifests, its kept blobs, and the files for which `should_include` returns `true`.
 fn blobs_of(
     artifact: &Artifact,
-    counts: fn(&ArtifactFile) -> bool,
+    should_include: fn(&ArtifactFile) -> bool,
 ) -> impl Iterator<Item = String> {
     let files = artifact
         .files
         .iter()
-        .filter(move |file| counts(file))
+        .filter(move |file| should_include(file))
         .filter_map(|file| file.body_key.as_ref());
     let manifests = artifact.documents.iter().map(|document| &document.key);
     files
@@ -436,8 +473,9 @@ fn blobs_of(
 /// Returns the blob key for a URL that contains the digest, such as an image layer or a Git LFS object. Such a blob may appear in no stored
 /// file list or manifest.
 fn blob_in_path(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
-    let may_have = key.form() == KeyForm::Name && !key.target().contains("/resolve/");
-    let digest = may_have.then(|| repository.preset.classify(&key.place().path, ""))??.digest;
+    let may_have_digest = key.form() == KeyForm::Name && !key.target().contains("/resolve/");
+    let digest =
+        may_have_digest.then(|| repository.preset.classify(&key.place().path, ""))??.digest;
     FileContent { digest, ..FileContent::default() }.blob_key(repository.preset, key.root())
 }
 

@@ -59,7 +59,7 @@ impl StoredRepository {
             platforms: Vec::new(),
             fallback_for: Vec::new(),
             attachments: Vec::new(),
-            is_attached: false,
+            is_attachment: false,
             records: Arc::default(),
             aliases: Vec::new(),
             locks: BTreeSet::new(),
@@ -69,7 +69,7 @@ impl StoredRepository {
             files: Vec::new(),
             documents: Vec::new(),
             keys: Vec::new(),
-            absent: Vec::new(),
+            absent_keys: Vec::new(),
             kept_blobs: Vec::new(),
         }
     }

@@ -71,7 +71,7 @@ impl<'a> Inventory<'a> {
                 .into_iter()
                 .filter(|artifact| {
                     artifact.has_version(name.version.as_deref())
-                        && (!artifact.is_attached || name.version.is_some())
+                        && (!artifact.is_attachment || name.version.is_some())
                 })
                 .for_each(&mut visit);
         })
@@ -104,12 +104,12 @@ impl<'a> Inventory<'a> {
             version: Some(version.to_string()),
             is_beginning: false,
         };
-        let mut verdicts = Vec::new();
+        let mut completeness = Vec::new();
         self.each(&name, |artifact| {
             let is_at_mirror = artifact.route.root().is_some_and(|root| root == *mirror.root);
-            verdicts.extend(is_at_mirror.then(|| artifact.is_complete()));
+            completeness.extend(is_at_mirror.then(|| artifact.is_complete()));
         })?;
-        Ok(!verdicts.is_empty() && !verdicts.contains(&false))
+        Ok(!completeness.is_empty() && !completeness.contains(&false))
     }
 
     /// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.
@@ -117,8 +117,8 @@ impl<'a> Inventory<'a> {
     /// # Errors
     /// A cache cannot be read.
     pub fn document(&self, key: &str) -> Result<Option<String>, InventoryError> {
-        let found = send_probes(self.caches, &[Probe::Document(key.to_owned())])?.pop();
-        Ok(found.and_then(|probed| probed.head?.text))
+        let first_result = send_probes(self.caches, &[Probe::Document(key.to_owned())])?.pop();
+        Ok(first_result.and_then(|result| result.head?.text))
     }
 
     /// Looks up the file that each key maps to. The result is `None` for a key that is not a mirror's name entry (URL-to-file mapping).
@@ -134,27 +134,27 @@ impl<'a> Inventory<'a> {
                 StoredKey { key: key.clone(), base: owner.base, is_elsewhere: owner.is_elsewhere };
             Some((owner.route.preset()?, name)).filter(|(_, name)| name.form() == KeyForm::Name)
         });
-        let file = async |name: Option<(&dyn Preset, StoredKey)>| {
+        let file_state = async |name: Option<(&dyn Preset, StoredKey)>| {
             let (preset, name) = name?;
             let content =
                 FileContent::from_probe(&batch.probe([Probe::Head(name.key.clone())]).await.pop()?);
             let len = content.len?;
             let blob_key = content.blob_key(preset, name.root());
-            let body = |stem: &str, etag| Probe::Body {
+            let body_probe = |stem: &str, etag| Probe::Body {
                 stem: stem.to_owned(),
                 etag,
                 len: Some(len),
                 is_named: true,
             };
             let probes = match &blob_key {
-                Some(key) => vec![body(key, None)],
-                None => vec![body(name.stem(), content.etag), body(name.stem(), None)],
+                Some(key) => vec![body_probe(key, None)],
+                None => vec![body_probe(name.stem(), content.etag), body_probe(name.stem(), None)],
             };
             let stored_bytes =
-                batch.probe(probes).await.iter().map(|probed| probed.stored_bytes).max()?;
+                batch.probe(probes).await.iter().map(|result| result.stored_bytes).max()?;
             Some(FileState { len, stored_bytes })
         };
-        batch.run(self.caches, names.map(&file))
+        batch.run(self.caches, names.map(&file_state))
     }
 
     /// Visits the repositories that a name selects, each with all its versions.
@@ -167,27 +167,30 @@ impl<'a> Inventory<'a> {
         let mut repositories = self.repositories(name)?.into_iter();
         let batch = ProbeBatch::default();
         loop {
-            let mut some: Vec<_> = repositories.by_ref().take(REPOSITORIES_PER_BATCH).collect();
-            if some.is_empty() {
+            let mut chunk: Vec<_> = repositories.by_ref().take(REPOSITORIES_PER_BATCH).collect();
+            if chunk.is_empty() {
                 return Ok(());
             }
-            for repository in &mut some {
-                let whole = ArtifactName {
+            for repository in &mut chunk {
+                let exact_name = ArtifactName {
                     repository: repository.name.clone(),
                     is_beginning: false,
                     ..name.clone()
                 };
                 if let Some((records, root)) =
-                    self.holdings.records(&whole).zip(repository.route.root())
+                    self.holdings.records(&exact_name).zip(repository.route.root())
                 {
                     repository.records = records.at(&root).cloned().collect();
                 }
             }
-            let found = batch.run(
+            let version_lists = batch.run(
                 self.caches,
-                some.iter().map(|repository| list_versions(repository, &batch, self.caches)),
+                chunk.iter().map(|repository| list_versions(repository, &batch, self.caches)),
             )?;
-            some.iter().zip(found).for_each(|(repository, versions)| visit(repository, versions));
+            chunk
+                .iter()
+                .zip(version_lists)
+                .for_each(|(repository, versions)| visit(repository, versions));
         }
     }
 
@@ -200,12 +203,12 @@ impl<'a> Inventory<'a> {
         &self,
         name: &ArtifactName,
     ) -> Result<HashSet<String>, InventoryError> {
-        let mut found = HashSet::new();
-        for answer in self.caches.ask(&self.keys_question(name, true))? {
-            let CacheAnswer::Keys { repositories, .. } = answer else { continue };
-            found.extend(repositories.into_iter().map(|held| held.repository));
+        let mut names = HashSet::new();
+        for response in self.caches.ask(&self.keys_question(name, true))? {
+            let CacheAnswer::Keys { repositories, .. } = response else { continue };
+            names.extend(repositories.into_iter().map(|entry| entry.repository));
         }
-        Ok(found)
+        Ok(names)
     }
 
     /// Returns when each version of this kind was last pulled. Also returns, for each responding cache, the period during which it has
@@ -214,17 +217,17 @@ impl<'a> Inventory<'a> {
         &self,
         kind: &'static dyn Preset,
     ) -> Result<(LastPulls, Vec<PullCoverage>), InventoryError> {
-        let mut last = LastPulls::new();
+        let mut last_pulls = LastPulls::new();
         let mut coverages = Vec::new();
-        for answer in self.caches.ask(&self.keys_question(&ArtifactName::all(kind), true))? {
-            let CacheAnswer::Keys { pulls, coverage, .. } = answer else { continue };
+        for response in self.caches.ask(&self.keys_question(&ArtifactName::all(kind), true))? {
+            let CacheAnswer::Keys { pulls, coverage, .. } = response else { continue };
             coverages.push(coverage);
             for (repository, version, count) in pulls {
-                let known = last.entry((repository, version)).or_default();
-                *known = count.last_ms.unwrap_or_default().max(*known);
+                let last_ms = last_pulls.entry((repository, version)).or_default();
+                *last_ms = count.last_ms.unwrap_or_default().max(*last_ms);
             }
         }
-        Ok((last, coverages))
+        Ok((last_pulls, coverages))
     }
 
     /// Whether any member has failed to respond so far, so that the results may be incomplete.
@@ -247,14 +250,14 @@ impl<'a> Inventory<'a> {
         name: &ArtifactName,
     ) -> Result<Vec<StoredRepository>, InventoryError> {
         let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
-        let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
-        for answer in self.caches.ask(&self.keys_question(name, false))? {
-            let CacheAnswer::Keys { repositories, pulls, .. } = answer else { continue };
-            for HeldKeys { route, repository, keys: held } in repositories {
-                keys.entry((repository, route)).or_default().0.extend(held);
+        let mut pull_counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
+        for response in self.caches.ask(&self.keys_question(name, false))? {
+            let CacheAnswer::Keys { repositories, pulls, .. } = response else { continue };
+            for HeldKeys { route, repository, keys: member_keys } in repositories {
+                keys.entry((repository, route)).or_default().0.extend(member_keys);
             }
             for (repository, version, count) in pulls {
-                counts.entry(repository).or_default().entry(version).or_default().add(&count);
+                pull_counts.entry(repository).or_default().entry(version).or_default().add(&count);
             }
         }
         let mut owners = KeyOwners::new(self.caches.local.routes());
@@ -270,10 +273,10 @@ impl<'a> Inventory<'a> {
                 .push(keep);
         }
         // Use only the first mirror of each origin, because that origin's cache keys are attributed to it.
-        let mut roots = HashSet::new();
+        let mut seen_roots = HashSet::new();
         let mirrors =
             self.caches.local.routes().iter().filter(|route| route.preset() == Some(name.kind));
-        let mirrors: Vec<_> = mirrors.filter(|route| roots.insert(route.root())).collect();
+        let mirrors: Vec<_> = mirrors.filter(|route| seen_roots.insert(route.root())).collect();
         for repository in self.holdings.recorded(name) {
             for route in &mirrors {
                 keys.entry((repository.clone(), address_of(route))).or_default();
@@ -291,7 +294,7 @@ impl<'a> Inventory<'a> {
                     max_len: self.caches.local.max_len(&route),
                     route,
                     preset: name.kind,
-                    pulls: counts.get(&repository).cloned().unwrap_or_default(),
+                    pulls: pull_counts.get(&repository).cloned().unwrap_or_default(),
                     name: repository,
                     keys,
                     keeps,
@@ -307,7 +310,7 @@ async fn list_versions(
     batch: &ProbeBatch,
     caches: &SiteCaches,
 ) -> Vec<Artifact> {
-    let (mut versions, targets, sightings) = match ArtifactShape::of(repository.preset) {
+    let (mut versions, branch_commits, sightings) = match ArtifactShape::of(repository.preset) {
         Some(ArtifactShape::Model) => models::list_versions(repository, batch).await,
         Some(ArtifactShape::Image) => (
             images::list_versions(repository, batch).await,
@@ -320,11 +323,11 @@ async fn list_versions(
             TagSightings::default(),
         ),
     };
-    losses::add_lost(repository, batch, &mut versions, &targets).await;
+    losses::add_lost(repository, batch, &mut versions, &branch_commits).await;
     tags::assign_fallbacks(
         repository,
         &mut versions,
-        &targets,
+        &branch_commits,
         &sightings,
         !caches.missing_members().is_empty(),
     );

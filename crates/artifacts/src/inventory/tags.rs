@@ -28,36 +28,39 @@ impl TagSightings {
 
     /// Returns the versions that `tag` was seen to point to after `time_ms`, the newest first.
     fn versions_since(&self, tag: &str, time_ms: u64) -> impl Iterator<Item = &String> {
-        let mut later: Vec<_> = self
+        let mut sightings: Vec<_> = self
             .0
             .get(tag)
             .into_iter()
             .flatten()
             .filter(|(_, sent_ms)| **sent_ms > time_ms)
             .collect();
-        later.sort_by_key(|(_, sent_ms)| Reverse(**sent_ms));
-        later.into_iter().map(|(version, _)| version)
+        sightings.sort_by_key(|(_, sent_ms)| Reverse(**sent_ms));
+        sightings.into_iter().map(|(version, _)| version)
     }
 }
 
 /// Returns the recorded targets of each branch and tag, the newest first. The flag is `true` if the target version was imported.
 fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
-    let mut all = BTreeMap::<_, Vec<_>>::new();
-    let is_own = repository.is_own_model();
-    let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own);
+    let mut histories = BTreeMap::<_, Vec<_>>::new();
+    let is_own_model = repository.is_own_model();
+    let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own_model);
     // Skip packages, because their tags are part of the index page.
     for record in records.filter(|_| repository.preset.has_blobs()) {
         for (tag, target) in &record.tags {
-            all.entry(tag).or_default().push((target, record.reason == RecordReason::Imported));
+            histories
+                .entry(tag)
+                .or_default()
+                .push((target, record.reason == RecordReason::Imported));
         }
     }
-    for history in all.values_mut() {
+    for history in histories.values_mut() {
         history.sort_by_key(|(target, _)| Reverse(target.since_ms));
         // A model imported from a local folder never falls back to an earlier version, because it has no origin that would correct the tag
         // later.
-        history.truncate(if is_own { 1 } else { usize::MAX });
+        history.truncate(if is_own_model { 1 } else { usize::MAX });
     }
-    all
+    histories
 }
 
 /// Returns the `(tag, version)` pairs for which the ledger's target takes precedence over cached origin responses. `sent_ms` has the time
@@ -69,98 +72,112 @@ pub(super) fn overriding_ledger_tags(
     repository: &StoredRepository,
     sent_ms: &HashMap<String, u64>,
 ) -> Vec<(String, String)> {
-    let newest = tag_histories(repository).into_iter().filter_map(|(tag, history)| {
+    let overrides = tag_histories(repository).into_iter().filter_map(|(tag, history)| {
         let (target, is_imported) = history.first()?;
-        let holds = repository.is_own_model()
+        let ledger_wins = repository.is_own_model()
             || sent_ms.get(tag).is_none_or(|ms| *is_imported && *ms < target.since_ms);
-        holds.then(|| (tag.clone(), target.version.clone()))
+        ledger_wins.then(|| (tag.clone(), target.version.clone()))
     });
-    newest.collect()
+    overrides.collect()
 }
 
 /// Finds a fully stored fallback for each ledger tag that points to an incomplete version. If the mirror is offline or the tag's version is
-/// unknown, the tag itself moves to the fallback. `targets` maps a model's branches to commits, which need not be in `versions`.
+/// unknown, the tag itself moves to the fallback. `branch_commits` maps a model's branches to commits, which need not be in `versions`.
 /// `lacks_member` is true if a cluster member did not respond.
 pub(super) fn assign_fallbacks(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,
-    targets: &BTreeMap<String, String>,
+    branch_commits: &BTreeMap<String, String>,
     sightings: &TagSightings,
     lacks_member: bool,
 ) {
-    let mut places = HashMap::new();
-    for (at, version) in versions.iter().enumerate() {
-        places.extend(
-            version.pointers.iter().chain(&version.revision).map(|name| (name.clone(), at)),
+    let mut index_by_name = HashMap::new();
+    for (index, version) in versions.iter().enumerate() {
+        index_by_name.extend(
+            version.pointers.iter().chain(&version.revision).map(|name| (name.clone(), index)),
         );
     }
     // Find the commits that are not kept and of which only selected files were fetched. Such a sample must not take the branch from a kept
     // commit.
-    let samples = repository
+    let partial_commits = repository
         .records
         .iter()
         .filter(|record| record.reason == RecordReason::Chosen && !record.is_kept);
-    let mut samples: Vec<_> =
-        samples.filter_map(|record| places.get(&record.artifact.version).copied()).collect();
-    samples.retain(|at| versions[*at].files.iter().any(|file| file.missing.is_some()));
+    let mut partial_commits: Vec<_> = partial_commits
+        .filter_map(|record| index_by_name.get(&record.artifact.version).copied())
+        .collect();
+    partial_commits
+        .retain(|index| versions[*index].files.iter().any(|file| file.missing.is_some()));
     for (tag, mut history) in tag_histories(repository) {
         // Do not fall back past the latest import while a member is unreachable, because that member may have the files that seem to be
         // missing.
         if lacks_member && history.first().is_some_and(|(_, is_imported)| *is_imported) {
             history.truncate(1);
         }
-        let named: Vec<_> =
-            history.iter().filter_map(|(target, _)| places.get(&target.version).copied()).collect();
+        let recorded_indices: Vec<_> = history
+            .iter()
+            .filter_map(|(target, _)| index_by_name.get(&target.version).copied())
+            .collect();
         let recorded_ms = history
             .first()
             .filter(|_| !repository.is_own_model())
             .map_or(u64::MAX, |(target, _)| target.since_ms);
-        let pulled =
-            sightings.versions_since(tag, recorded_ms).filter_map(|version| places.get(version));
-        let whole = pulled
-            .chain(&named)
+        let pulled_indices = sightings
+            .versions_since(tag, recorded_ms)
+            .filter_map(|version| index_by_name.get(version));
+        let complete_index = pulled_indices
+            .chain(&recorded_indices)
             .copied()
-            .filter(|at| versions[*at].has_all_parts())
-            .min_by_key(|at| samples.contains(at));
-        let present = places.get(tag).copied();
-        let is_unknown = present.is_none()
-            && targets
+            .filter(|index| versions[*index].has_all_parts())
+            .min_by_key(|index| partial_commits.contains(index));
+        let current_index = index_by_name.get(tag).copied();
+        let is_target_unknown = current_index.is_none()
+            && branch_commits
                 .get(tag)
                 .is_none_or(|version| history.iter().any(|(target, _)| target.version == *version));
         // If no version is complete and the tag's current target is unknown, give the tag to its latest recorded version, even though that
         // version has lost files.
-        let Some(at) = whole.or(named.first().copied().filter(|_| is_unknown)) else { continue };
+        let Some(index) =
+            complete_index.or(recorded_indices.first().copied().filter(|_| is_target_unknown))
+        else {
+            continue;
+        };
         let suffices = |candidate: usize| {
-            let has = |platform| {
+            let has_platform = |platform| {
                 versions[candidate].platforms.is_empty()
                     || versions[candidate].platforms.contains(platform)
             };
             versions[candidate].has_all_parts()
-                && (candidate == at || !samples.contains(&candidate))
-                && versions[at].platforms.iter().all(has)
+                && (candidate == index || !partial_commits.contains(&candidate))
+                && versions[index].platforms.iter().all(has_platform)
         };
-        if present.is_some_and(suffices) {
+        if current_index.is_some_and(suffices) {
             continue;
         }
-        if is_unknown || repository.route.settings.offline {
-            move_tag(tag, present, at, versions);
+        if is_target_unknown || repository.route.settings.offline {
+            move_tag(tag, current_index, index, versions);
         } else {
-            versions[at].fallback_for.push(tag.clone());
+            versions[index].fallback_for.push(tag.clone());
         }
     }
 }
 
-fn move_tag(tag: &str, from: Option<usize>, mut to: usize, versions: &mut Vec<Artifact>) {
+fn move_tag(
+    tag: &str,
+    from_index: Option<usize>,
+    mut to_index: usize,
+    versions: &mut Vec<Artifact>,
+) {
     // Only an image has a version in its name, because an image is listed once per tag.
-    let is_image = versions[to].name.version.is_some();
-    if let Some(former) = from.map(|at| &mut versions[at]) {
-        former.pointers.retain(|pointer| pointer != tag);
-        former.name.version = former.revision.clone().filter(|_| is_image);
+    let is_image = versions[to_index].name.version.is_some();
+    if let Some(old_target) = from_index.map(|index| &mut versions[index]) {
+        old_target.pointers.retain(|pointer| pointer != tag);
+        old_target.name.version = old_target.revision.clone().filter(|_| is_image);
     }
-    if is_image && !versions[to].pointers.is_empty() {
-        versions.push(Artifact { pointers: Vec::new(), ..versions[to].clone() });
-        to = versions.len() - 1;
+    if is_image && !versions[to_index].pointers.is_empty() {
+        versions.push(Artifact { pointers: Vec::new(), ..versions[to_index].clone() });
+        to_index = versions.len() - 1;
     }
-    versions[to].name.version = is_image.then(|| tag.to_owned());
-    versions[to].pointers.push(tag.to_owned());
+    versions[to_index].name.version = is_image.then(|| tag.to_owned());
+    versions[to_index].pointers.push(tag.to_owned());
 }

@@ -39,7 +39,7 @@ impl Keeps {
     /// Executes a request from a cluster member on this node, and returns the response.
     pub(crate) async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
         let members = &self.members;
-        let failed = |error: KeepError| CallError(error.to_string());
+        let call_error = |error: KeepError| CallError(error.to_string());
         Ok(match call {
             MemberCall::Follow { .. } => {
                 self.ledger.catch_up().await;
@@ -58,7 +58,7 @@ impl Keeps {
                 MemberAnswer::Losses(members.losses.local.borrow().clone().unwrap_or_default())
             }
             MemberCall::Tagged { tag, cursor } => {
-                members.local_tagged_keys(&tag, cursor).await.map_err(failed)?
+                members.local_tagged_keys(&tag, cursor).await.map_err(call_error)?
             }
             MemberCall::Offer(secrets) => {
                 self.storage().responses.add_secrets(secrets).await;
@@ -66,7 +66,7 @@ impl Keeps {
             }
             MemberCall::Pass { number, names, leaving } => {
                 let report = self.replicator()?.poll_pass(number, names, leaving).await;
-                MemberAnswer::Pass(report.map_err(failed)?)
+                MemberAnswer::Pass(report.map_err(call_error)?)
             }
             MemberCall::Flush => {
                 MemberAnswer::Flush(self.storage().responses.flush().await.is_ok())
@@ -78,13 +78,13 @@ impl Keeps {
                 let holdings = self.replicator()?.holdings_for_member(&stems).await?;
                 MemberAnswer::Holdings(holdings)
             }
-            MemberCall::Object(wanted) => {
-                let object = self.replicator()?.object_for_member(&wanted).await?;
+            MemberCall::Object(replica_object) => {
+                let object = self.replicator()?.object_for_member(&replica_object).await?;
                 MemberAnswer::Object(ReplicaObjectStream(object))
             }
             MemberCall::ReadBack { stem, from } => {
                 let report = self.scrubber.verify_stem(&stem, from).await;
-                MemberAnswer::ReadBack(report.map_err(|error| failed(error.into()))?)
+                MemberAnswer::ReadBack(report.map_err(|error| call_error(error.into()))?)
             }
             MemberCall::LastChecks(stems) => {
                 let mut checks = Vec::new();
@@ -93,40 +93,40 @@ impl Keeps {
                         self.scrubber
                             .last_check(&stem)
                             .await
-                            .map_err(|error| failed(error.into()))?,
+                            .map_err(|error| call_error(error.into()))?,
                     );
                 }
                 MemberAnswer::LastChecks(checks)
             }
-            MemberCall::Fingerprint(wanted) => {
-                MemberAnswer::Fingerprint(match self.storage().open_to_verify(&wanted).await {
+            MemberCall::Fingerprint(replica_object) => MemberAnswer::Fingerprint(
+                match self.storage().open_to_verify(&replica_object).await {
                     Some((_, bytes)) => PartHasher::default().hash_part(bytes).await,
                     None => None,
-                })
-            }
+                },
+            ),
             MemberCall::DropWrong(replica, parts) => {
                 self.storage().responses.drop_wrong_parts(&replica, parts).await;
                 MemberAnswer::DropWrong
             }
             MemberCall::DropStrays(stems) => {
-                self.drop_strays(&stems).await.map_err(failed)?;
+                self.drop_strays(&stems).await.map_err(call_error)?;
                 MemberAnswer::DropStrays
             }
-            MemberCall::Inventory(question) => {
+            MemberCall::Inventory(request) => {
                 let cache = self.proxy().ok_or("it has no mirrors")?.local_cache();
-                let answer = tokio::task::spawn_blocking(move || cache.answer(&question)).await;
-                let answer = answer.map_err(|_| "it is being stopped")?;
-                MemberAnswer::Inventory(answer.map_err(|error| CallError(error.to_string()))?)
+                let response = tokio::task::spawn_blocking(move || cache.answer(&request)).await;
+                let response = response.map_err(|_| "it is being stopped")?;
+                MemberAnswer::Inventory(response.map_err(|error| CallError(error.to_string()))?)
             }
             MemberCall::Proxy(call) => {
                 let proxy: &Proxy = self.proxy().ok_or("it has no routes")?;
-                let answer = proxy.answer_member(call).await;
-                MemberAnswer::Proxy(answer.ok_or("it cannot read the call; upgrade it")?)
+                let response = proxy.answer_member(call).await;
+                MemberAnswer::Proxy(response.ok_or("it cannot read the call; upgrade it")?)
             }
         })
     }
 
     fn replicator(&self) -> Result<&Arc<Replicator>, CallError> {
-        self.replicas.as_ref().ok_or_else(|| "it is in no cluster".into())
+        self.replicator.as_ref().ok_or_else(|| "it is in no cluster".into())
     }
 }

@@ -24,15 +24,15 @@ impl Keeps {
             request.check()?;
             self.ledger.require_current().await?;
             let LeaseRequest { host, lease, files } = request;
-            let running =
+            let active_lease =
                 lease.map(LeaseId).filter(|id| self.ledger.read().leases().contains_key(id));
-            if running.is_none() && lease.is_some() && files.is_empty() {
+            if active_lease.is_none() && lease.is_some() && files.is_empty() {
                 return Err(LedgerError::LeaseEnded.into());
             }
-            let wanted = [WantedPaths { name: String::new(), host, route: None, files }];
-            let resolved = resolve(Some(self), &self.routes(), &wanted).await;
-            let files = resolved.into_iter().flat_map(|paths| paths.files.into_values());
-            let Some(id) = running else {
+            let wanted_paths = [WantedPaths { name: String::new(), host, route: None, files }];
+            let resolved_paths = resolve(Some(self), &self.routes(), &wanted_paths).await;
+            let files = resolved_paths.into_iter().flat_map(|paths| paths.files.into_values());
+            let Some(id) = active_lease else {
                 let lease =
                     self.begin_lease(requester, LeasePhase::Storing, files.collect()).await?;
                 lease
@@ -42,7 +42,7 @@ impl Keeps {
             };
             // Hand the lease to the client before renewing it, so that cancelling this request does not end the lease.
             let lease = self.resume_lease(requester, id).hand_to_client();
-            let renewed = self
+            let result = self
                 .extend_lease(
                     &lease,
                     LeasePhase::Storing,
@@ -50,7 +50,7 @@ impl Keeps {
                 )
                 .await;
 
-            renewed.map(|()| LeaseAnswer { lease: id.0 })
+            result.map(|()| LeaseAnswer { lease: id.0 })
         })
     }
 

@@ -9,7 +9,7 @@ use crate::cluster::Fingerprint;
 #[derive(Debug, Default)]
 pub(super) struct PartHasher {
     /// The running hash of the whole body, across all parts read so far. `None` if the caller needs no digest of the whole body.
-    pub(super) body: Option<Hasher>,
+    pub(super) body_hasher: Option<Hasher>,
 }
 
 impl PartHasher {
@@ -18,20 +18,20 @@ impl PartHasher {
         &mut self,
         mut bytes: impl Stream<Item = Bytes> + Unpin,
     ) -> Option<Fingerprint> {
-        let hashers = Box::new((blake3::Hasher::new(), self.body.take()));
-        let hashing = BackgroundHasher::new(hashers, |hashers, bytes| {
-            let (part, body) = &mut **hashers;
-            part.update(bytes);
-            if let Some(body) = body {
-                body.update(bytes);
+        let hashers = Box::new((blake3::Hasher::new(), self.body_hasher.take()));
+        let hasher = BackgroundHasher::new(hashers, |hashers, bytes| {
+            let (part_hasher, body_hasher) = &mut **hashers;
+            part_hasher.update(bytes);
+            if let Some(body_hasher) = body_hasher {
+                body_hasher.update(bytes);
             }
         });
-        let mut hashing = hashing.in_long_batches();
-        while let Some(piece) = bytes.next().await {
-            hashing.update(piece).await.ok()?;
+        let mut hasher = hasher.in_long_batches();
+        while let Some(chunk) = bytes.next().await {
+            hasher.update(chunk).await.ok()?;
         }
-        let (part, body) = *hashing.finish().await.ok()?;
-        self.body = body;
-        Some(Fingerprint { len: part.count(), blake3: part.finalize().into() })
+        let (part_hasher, body_hasher) = *hasher.finish().await.ok()?;
+        self.body_hasher = body_hasher;
+        Some(Fingerprint { len: part_hasher.count(), blake3: part_hasher.finalize().into() })
     }
 }

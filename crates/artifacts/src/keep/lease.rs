@@ -22,7 +22,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct LocalLeases {
     ledger: Arc<SiteLedger>,
-    running: Mutex<BTreeSet<LeaseId>>,
+    active_ids: Mutex<BTreeSet<LeaseId>>,
 }
 
 /// A lease, which temporarily protects the files of one running command from eviction. Dropping this value ends the lease.
@@ -32,13 +32,13 @@ pub(crate) struct CommandLease {
     requester: Requester,
     pub(crate) id: LeaseId,
     /// The key of the body that is being stored. If the command ends before the body is complete, the slices written so far are removed.
-    pub(crate) unfinished: Mutex<Option<String>>,
-    is_over: bool,
+    pub(crate) unfinished_key: Mutex<Option<String>>,
+    is_disarmed: bool,
 }
 
 impl LocalLeases {
     pub(super) fn new(ledger: Arc<SiteLedger>) -> Arc<Self> {
-        Arc::new(Self { ledger, running: Mutex::default() })
+        Arc::new(Self { ledger, active_ids: Mutex::default() })
     }
 
     pub(super) async fn begin(
@@ -54,13 +54,13 @@ impl LocalLeases {
 
     /// Returns a handle for the existing lease `id`, and marks the lease as in use.
     pub(super) fn resume(self: &Arc<Self>, requester: &Requester, id: LeaseId) -> CommandLease {
-        self.running.lock().insert(id);
+        self.active_ids.lock().insert(id);
         CommandLease {
             leases: self.clone(),
             requester: requester.clone(),
             id,
-            unfinished: Mutex::default(),
-            is_over: false,
+            unfinished_key: Mutex::default(),
+            is_disarmed: false,
         }
     }
 
@@ -68,12 +68,12 @@ impl LocalLeases {
     /// it did not reach the Raft log. The caller must prevent new leases from starting during the call.
     pub(super) fn abandoned(&self) -> Vec<Expiry> {
         let ledger = self.ledger.read();
-        let mut running = self.running.lock();
-        running.retain(|id| ledger.leases().contains_key(id));
-        let of_node =
+        let mut active_ids = self.active_ids.lock();
+        active_ids.retain(|id| ledger.leases().contains_key(id));
+        let local_leases =
             ledger.leases().iter().filter(|(_, lease)| lease.member() == self.ledger.member_id());
-        of_node
-            .filter(|(id, _)| !running.contains(id))
+        local_leases
+            .filter(|(id, _)| !active_ids.contains(id))
             .map(|(id, lease)| Expiry::Lease(*id, lease.renewal()))
             .collect()
     }
@@ -82,7 +82,7 @@ impl LocalLeases {
 impl CommandLease {
     /// Hands the lease over to an API client, which must renew or end it. Dropping the returned value no longer ends the lease.
     pub(super) fn hand_to_client(mut self) -> Self {
-        self.is_over = true;
+        self.is_disarmed = true;
         self
     }
 
@@ -108,7 +108,7 @@ impl CommandLease {
     /// Runs `work`, and renews the lease periodically meanwhile. Renewal errors are ignored, because the commit fails if the lease has
     /// expired.
     pub(crate) async fn renew_during<T>(&self, work: impl Future<Output = T>) -> T {
-        let renewing = async {
+        let renewal_loop = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
                 if let Ok(phase) = self.phase() {
@@ -118,8 +118,8 @@ impl CommandLease {
         };
         tokio::select! {
             biased;
-            done = work => done,
-            never = renewing => never,
+            output = work => output,
+            never = renewal_loop => never,
         }
     }
 
@@ -129,23 +129,23 @@ impl CommandLease {
             .ledger
             .commit(self.requester.stamp(time_ms), Action::Commit(Some(self.id), command))
             .await?;
-        self.is_over = true;
+        self.is_disarmed = true;
         Ok(())
     }
 
     /// Ends the lease, unless it was already committed or handed to a client. If the ledger write fails, a background task later ends the
     /// lease as [abandoned](LocalLeases::abandoned).
     pub(crate) async fn end(mut self) {
-        if let Some(ending) = self.spawn_end() {
-            drop(timeout(END_TIMEOUT, ending).await);
+        if let Some(end_task) = self.spawn_end() {
+            drop(timeout(END_TIMEOUT, end_task).await);
         }
     }
 
     fn spawn_end(&mut self) -> Option<tokio::task::JoinHandle<()>> {
-        if std::mem::replace(&mut self.is_over, true) {
+        if std::mem::replace(&mut self.is_disarmed, true) {
             return None;
         }
-        let action = match self.unfinished.get_mut().take() {
+        let action = match self.unfinished_key.get_mut().take() {
             Some(key) => Action::Commit(
                 Some(self.id),
                 Command::Remove(Removal {
@@ -160,7 +160,7 @@ impl CommandLease {
         let stamp = self.requester.stamp(now_ms());
         Some(self.leases.ledger.runtime.spawn(async move {
             drop(leases.ledger.commit(stamp, action).await);
-            leases.running.lock().remove(&id);
+            leases.active_ids.lock().remove(&id);
         }))
     }
 }

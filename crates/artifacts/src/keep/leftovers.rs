@@ -33,23 +33,24 @@ impl Keeps {
     pub(crate) async fn clear_leftovers(
         &self,
         lease: &CommandLease,
-        incomplete: IncompleteBodies,
+        incomplete_bodies: IncompleteBodies,
     ) -> Result<(), KeepError> {
         self.drop_leased_strays(lease).await;
-        let Some(replicas) = &self.replicas else { return Ok(()) };
-        let stems = self.stems_to_move(lease, &replicas.placement());
-        let members = self.cluster().map_or(0, |cluster| cluster.members().len());
-        let mut others = replicas.other_members();
+        let Some(replicator) = &self.replicator else { return Ok(()) };
+        let stems = self.stems_to_move(lease, &replicator.placement());
+        let member_count = self.cluster().map_or(0, |cluster| cluster.members().len());
+        let mut other_members = replicator.other_members();
         let mut must_move = false;
         for stems in split_into_batches(&stems) {
-            let before = self.last_change_if_sole_lease();
-            for census in replicas.take_census(&mut others, stems).await {
+            let change_before = self.last_change_if_sole_lease();
+            for census in replicator.take_census(&mut other_members, stems).await {
                 // Drop incomplete bodies only if all members responded and no other command has run since the listing began. An unreachable
                 // member or another command may have the missing slices.
-                let is_undisturbed = before.is_some() && before == self.last_change_if_sole_lease();
-                if incomplete == IncompleteBodies::Drop
-                    && census.0.len() == members
-                    && is_undisturbed
+                let is_ledger_unchanged =
+                    change_before.is_some() && change_before == self.last_change_if_sole_lease();
+                if incomplete_bodies == IncompleteBodies::Drop
+                    && census.0.len() == member_count
+                    && is_ledger_unchanged
                 {
                     self.drop_incomplete(&census).await;
                 }
@@ -58,7 +59,7 @@ impl Keeps {
         }
         if must_move {
             self.extend_lease(lease, LeasePhase::Copying, Vec::new()).await?;
-            replicas.run_rounds(Some(&[lease_name(lease.id)]), None).await;
+            replicator.run_rounds(Some(&[lease_name(lease.id)]), None).await;
         }
         Ok(())
     }
@@ -77,7 +78,7 @@ impl Keeps {
         let Some(lease) = ledger.leases().get(&lease.id) else { return Vec::new() };
         let bodies = lease.files().flat_map(File::keys).filter(|(stem, _)| {
             placement.is_worth_moving(stem)
-                && placement.stems.get(*stem).is_some_and(|placed| !placed.is_replicated)
+                && placement.stems.get(*stem).is_some_and(|placed_stem| !placed_stem.is_replicated)
         });
         let stems: BTreeSet<_> = bodies.map(|(stem, _)| stem.to_string()).collect();
         stems.into_iter().collect()

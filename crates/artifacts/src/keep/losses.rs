@@ -11,19 +11,19 @@ use super::messages::KeepLoss;
 pub(super) struct KnownLosses {
     /// The lost files that this node has found. `None` until its first scan has finished.
     pub(super) local: watch::Sender<Option<Vec<KeepLoss>>>,
-    pub(super) of_others: Mutex<Vec<KeepLoss>>,
+    pub(super) remote: Mutex<Vec<KeepLoss>>,
 }
 
 impl KnownLosses {
     /// Returns the lost files of each keep (a named set of files protected from eviction), summed over all members and sorted by name.
     pub(super) fn all(&self) -> Vec<KeepLoss> {
-        let mut all = BTreeMap::<String, KeepLoss>::new();
-        for loss in self.local.borrow().iter().flatten().chain(&*self.of_others.lock()) {
-            let sum = all.entry(loss.name.clone()).or_default();
+        let mut totals = BTreeMap::<String, KeepLoss>::new();
+        for loss in self.local.borrow().iter().flatten().chain(&*self.remote.lock()) {
+            let sum = totals.entry(loss.name.clone()).or_default();
             sum.files = sum.files.saturating_add(loss.files);
             sum.bytes = sum.bytes.saturating_add(loss.bytes);
             sum.is_unrouted |= loss.is_unrouted;
         }
-        all.into_iter().map(|(name, sum)| KeepLoss { name, ..sum }).collect()
+        totals.into_iter().map(|(name, sum)| KeepLoss { name, ..sum }).collect()
     }
 }

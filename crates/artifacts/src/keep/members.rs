@@ -71,7 +71,7 @@ impl KeepMembers {
     /// just failed.
     pub(super) async fn detect_unreachable(&self) {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return };
-        let until_known = |member| async move {
+        let probe_member = |member| async move {
             let ping =
                 || cluster.call(member, MemberCall::Content { stems: Vec::new() }, SETTLE_TIMEOUT);
             while cluster.answers(member) && ping().await.is_err() {
@@ -79,7 +79,7 @@ impl KeepMembers {
             }
         };
         drop(
-            timeout(ABSENCE_TIMEOUT, join_all(self.other_members().into_iter().map(until_known)))
+            timeout(ABSENCE_TIMEOUT, join_all(self.other_members().into_iter().map(probe_member)))
                 .await,
         );
     }
@@ -87,29 +87,31 @@ impl KeepMembers {
     /// Returns a summary of the stored responses under each stem (key prefix), merged over all members. For a body spread over several
     /// members, the summary does not show which slices exist.
     pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
-        let mut all = Vec::new();
+        let mut all_contents = Vec::new();
         for stems in split_into_batches(stems) {
             let call = || MemberCall::Content { stems: stems.to_vec() };
-            let (mut merged, answers) =
+            let (mut merged_contents, responses) =
                 tokio::join!(self.local_contents(stems), self.ask_others(call));
-            for answer in answers {
-                let MemberAnswer::Content(contents) = answer else { continue };
-                for (known, content) in merged.iter_mut().zip(contents) {
-                    *known = std::mem::take(known).merged(content);
+            for response in responses {
+                let MemberAnswer::Content(contents) = response else { continue };
+                for (summary, content) in merged_contents.iter_mut().zip(contents) {
+                    *summary = std::mem::take(summary).merged(content);
                 }
             }
-            all.extend(merged);
+            all_contents.extend(merged_contents);
         }
-        all
+        all_contents
     }
 
     pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemContent> {
         let responses = &self.storage.responses;
         let mut contents = Vec::new();
         for stems in stems.chunks(MAX_CONCURRENT_READS) {
-            let found = join_all(stems.iter().map(|stem| responses.content_of(stem))).await;
+            let results = join_all(stems.iter().map(|stem| responses.content_of(stem))).await;
             contents.extend(
-                found.into_iter().map(|content| content.unwrap_or_else(|_| StemContent::unknown())),
+                results
+                    .into_iter()
+                    .map(|content| content.unwrap_or_else(|_| StemContent::unknown())),
             );
         }
         contents
@@ -117,8 +119,8 @@ impl KeepMembers {
 
     /// Asks the other members which kept files they have found to be lost.
     pub(super) async fn losses_of_others(&self) -> Vec<KeepLoss> {
-        let answers = self.ask_others(|| MemberCall::Losses).await.into_iter();
-        let losses = answers.filter_map(|answer| match answer {
+        let responses = self.ask_others(|| MemberCall::Losses).await.into_iter();
+        let losses = responses.filter_map(|response| match response {
             MemberAnswer::Losses(losses) => Some(losses),
             _ => None,
         });
@@ -127,20 +129,20 @@ impl KeepMembers {
 
     /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
     pub(super) async fn tagged_keys(&self, tag: &str) -> Vec<String> {
-        let of_member = |member| async move {
-            let mut all = Vec::new();
-            let mut next = Some(0);
-            while let Some(cursor) = next
+        let keys_of_member = |member| async move {
+            let mut all_keys = Vec::new();
+            let mut next_cursor = Some(0);
+            while let Some(cursor) = next_cursor
                 && let Some(MemberAnswer::Tagged { keys, cursor }) =
                     self.tagged_keys_at(member, tag, cursor).await
             {
-                all.extend(keys);
-                next = cursor;
+                all_keys.extend(keys);
+                next_cursor = cursor;
             }
-            all
+            all_keys
         };
         let members = self.other_members().into_iter().map(Some).chain([None]);
-        join_all(members.map(of_member)).await.concat()
+        join_all(members.map(keys_of_member)).await.concat()
     }
 
     /// Requests one page of the kept keys that carry the purge tag `tag` from `member`, or from this node if `member` is `None`.
@@ -251,14 +253,15 @@ impl KeepMembers {
     /// Sends a request to all other members, and returns the successful responses.
     async fn ask_others(&self, call: impl Fn() -> MemberCall) -> Vec<MemberAnswer> {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return Vec::new() };
-        let asked: Vec<_> =
+        let calls: Vec<_> =
             self.other_members().into_iter().map(|member| ask(cluster, member, call())).collect();
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 }
 
 /// Splits `keys` into chunks that each fit into one request to a member.
 pub(super) fn split_into_batches(keys: &[String]) -> Vec<&[String]> {
-    let longest = keys.iter().map(String::len).max().unwrap_or_default();
-    keys.chunks((MAX_KEY_BYTES_PER_CALL / longest.max(1)).clamp(1, MAX_STEMS_PER_CALL)).collect()
+    let max_key_len = keys.iter().map(String::len).max().unwrap_or_default();
+    keys.chunks((MAX_KEY_BYTES_PER_CALL / max_key_len.max(1)).clamp(1, MAX_STEMS_PER_CALL))
+        .collect()
 }

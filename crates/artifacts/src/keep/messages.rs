@@ -158,12 +158,17 @@ pub struct ChoiceRequest {
 
 impl KeepRequest {
     pub(crate) fn check(&self) -> Result<(), KeepError> {
-        let is_name = |name: &String| {
+        let is_valid_name = |name: &String| {
             (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control)
         };
         check_paths(&self.host, self.keeps.iter().flat_map(|keep| &keep.files))?;
         for keep in &self.keeps {
-            if ![&keep.name].into_iter().chain(&keep.typed_name).chain(&keep.lock).all(is_name) {
+            if ![&keep.name]
+                .into_iter()
+                .chain(&keep.typed_name)
+                .chain(&keep.lock)
+                .all(is_valid_name)
+            {
                 return Err(KeepError::Invalid(format!(
                     "the name of a keep must have 1 to {MAX_NAME_BYTES} bytes, and no control characters"
                 )));

@@ -30,18 +30,22 @@ pub(super) fn holds_released_by(
     name: &str,
     lock: Option<&str>,
 ) -> Vec<HoldSelector> {
-    let parsed = name.parse::<ArtifactName>().ok();
-    let is_typed = |hold: &Hold| hold.typed_names.iter().any(|typed| is_same_name(typed, name));
-    let is_named = |hold: &&Hold| is_same_name(&hold.name, name) || is_typed(hold);
-    let near = parsed.iter().flat_map(|parsed| versions_of(ledger, parsed)).chain(ledger.paths());
-    let mut named: Vec<_> = near
-        .flat_map(|(id, item)| item.holds().filter(is_named).map(move |hold| (id, hold)))
+    let parsed_name = name.parse::<ArtifactName>().ok();
+    let matches_typed_name =
+        |hold: &Hold| hold.typed_names.iter().any(|typed_name| is_same_name(typed_name, name));
+    let matches_name = |hold: &&Hold| is_same_name(&hold.name, name) || matches_typed_name(hold);
+    let candidates = parsed_name
+        .iter()
+        .flat_map(|parsed_name| versions_of(ledger, parsed_name))
+        .chain(ledger.paths());
+    let mut matching_holds: Vec<_> = candidates
+        .flat_map(|(id, item)| item.holds().filter(matches_name).map(move |hold| (id, hold)))
         .collect();
-    if named.is_empty() && lock.is_none() {
+    if matching_holds.is_empty() && lock.is_none() {
         // Fall back to searching the whole ledger, because an API client may have kept a version under a `typed_name` that is unrelated to
         // its repository.
         let has_name = |hold: &&Hold| hold.typed_names.contains(name);
-        named.extend(
+        matching_holds.extend(
             ledger
                 .items()
                 .flat_map(|(id, item)| item.holds().filter(has_name).map(move |hold| (id, hold))),
@@ -51,8 +55,8 @@ pub(super) fn holds_released_by(
     let owner = lock.map_or_else(|| tag_owner(name), |lock| Owner::Lock(lock.into()));
     let is_selected =
         |hold: &Hold| is_exact(hold) || hold.owner == owner || hold.owner == Owner::Unknown;
-    if lock.is_some() || named.iter().any(|(_, hold)| is_selected(hold)) {
-        named.retain(|(_, hold)| is_selected(hold));
+    if lock.is_some() || matching_holds.iter().any(|(_, hold)| is_selected(hold)) {
+        matching_holds.retain(|(_, hold)| is_selected(hold));
     }
     let selector = |(id, hold): (&ItemId, &Hold)| {
         if is_exact(hold) {
@@ -61,49 +65,51 @@ pub(super) fn holds_released_by(
             HoldSelector::One(id.clone(), hold.owner.clone())
         }
     };
-    named.into_iter().map(selector).collect()
+    matching_holds.into_iter().map(selector).collect()
 }
 
 /// Works out what the ledger must delete when the user removes `name`, and adds it to `removal`. This covers versions, paths and their
-/// protection from eviction. `going` lists the stored artifacts that match `name`.
+/// protection from eviction. `to_remove` lists the stored artifacts that match `name`.
 pub(crate) fn add_removed(
     removal: &mut Removal,
     ledger: &Ledger,
     name: &ArtifactName,
-    going: &[Artifact],
+    to_remove: &[Artifact],
 ) {
-    let near: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
-    for (id, item) in near {
-        // Match the name against the ledger too. If no route serves a version's mirror any more, the version does not appear in `going`.
+    let candidates: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
+    for (id, item) in candidates {
+        // Match the name against the ledger too. If no route serves a version's mirror any more, the version does not appear in `to_remove`.
         if let ItemId::Version(_, version) = id
-            && name.version.as_ref().is_none_or(|named| going.is_empty() && **named == **version)
+            && name.version.as_ref().is_none_or(|requested_version| {
+                to_remove.is_empty() && **requested_version == **version
+            })
         {
             removal.items.push(id.clone());
             continue;
         }
-        let Some(kept) = item.holds().find_map(|hold| hold.name.parse::<ArtifactName>().ok())
+        let Some(kept_name) = item.holds().find_map(|hold| hold.name.parse::<ArtifactName>().ok())
         else {
             continue;
         };
         if name.version.is_none() {
-            removal.items.extend(is_same_repository(name, &kept).then(|| id.clone()));
-        } else if going.is_empty() {
-            let text = name.to_string();
-            let is_named = |hold: &Hold| {
+            removal.items.extend(is_same_repository(name, &kept_name).then(|| id.clone()));
+        } else if to_remove.is_empty() {
+            let name_text = name.to_string();
+            let matches_name = |hold: &Hold| {
                 [&hold.name]
                     .into_iter()
                     .chain(&hold.typed_names)
-                    .any(|other| is_same_name(other, &text))
+                    .any(|other| is_same_name(other, &name_text))
             };
-            removal.items.extend(item.holds().any(is_named).then(|| id.clone()));
+            removal.items.extend(item.holds().any(matches_name).then(|| id.clone()));
         } else if let Some(artifact) =
-            going.iter().find(|artifact| matches_artifact(&kept, artifact))
+            to_remove.iter().find(|artifact| matches_artifact(&kept_name, artifact))
         {
             removal.holds.extend(holds_of_artifact(
                 id,
                 item,
                 artifact,
-                name.version == kept.version,
+                name.version == kept_name.version,
             ));
         }
     }
@@ -122,12 +128,13 @@ fn holds_of_artifact(
     }
     let tag = artifact.name.to_string();
     let has_no_other_tag =
-        |hold: &&Hold| hold.typed_names.iter().all(|typed| is_same_name(typed, &tag));
-    let ending: Vec<_> = item.holds().filter(has_no_other_tag).collect();
+        |hold: &&Hold| hold.typed_names.iter().all(|typed_name| is_same_name(typed_name, &tag));
+    let released_holds: Vec<_> = item.holds().filter(has_no_other_tag).collect();
     // A hold that was created by digest applies to all tags, so release it only if no other tag still keeps the image.
-    let has_other_hold = ending.len() < item.holds().count();
-    let ending = ending.into_iter().filter(|hold| !has_other_hold || !hold.typed_names.is_empty());
-    ending.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()
+    let has_other_hold = released_holds.len() < item.holds().count();
+    let released_holds =
+        released_holds.into_iter().filter(|hold| !has_other_hold || !hold.typed_names.is_empty());
+    released_holds.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()
 }
 
 pub(super) fn matches_artifact(name: &ArtifactName, artifact: &Artifact) -> bool {
@@ -140,18 +147,19 @@ pub(super) fn is_same_repository(one: &ArtifactName, other: &ArtifactName) -> bo
 }
 
 /// Whether two names mean the same version. A name without a version stands for the default branch or tag, as it does for `warm`.
-fn is_same_name(kept: &str, asked: &str) -> bool {
-    let (Ok(kept), Ok(asked)) = (kept.parse::<ArtifactName>(), asked.parse::<ArtifactName>())
+fn is_same_name(kept_name: &str, requested_name: &str) -> bool {
+    let (Ok(kept_name), Ok(requested_name)) =
+        (kept_name.parse::<ArtifactName>(), requested_name.parse::<ArtifactName>())
     else {
-        return kept == asked;
+        return kept_name == requested_name;
     };
-    let default = kept.kind.default_version().unwrap_or("latest");
-    let [kept_version, asked_version] =
-        [&kept, &asked].map(|name| name.version.as_deref().unwrap_or(default));
-    let may_be_short = kept.kind.is_hub()
+    let default_version = kept_name.kind.default_version().unwrap_or("latest");
+    let [kept_version, requested_version] = [&kept_name, &requested_name]
+        .map(|name| name.version.as_deref().unwrap_or(default_version));
+    let may_be_abbreviated = kept_name.kind.is_hub()
         && kept_version.len() == COMMIT_DIGITS
-        && asked_version.len() >= MIN_COMMIT_DIGITS;
-    is_same_repository(&kept, &asked)
-        && (kept_version == asked_version
-            || may_be_short && kept_version.starts_with(asked_version))
+        && requested_version.len() >= MIN_COMMIT_DIGITS;
+    is_same_repository(&kept_name, &requested_name)
+        && (kept_version == requested_version
+            || may_be_abbreviated && kept_version.starts_with(requested_version))
 }

@@ -33,81 +33,88 @@ pub(crate) struct ResolvedPaths {
     /// The files, by key.
     pub(crate) files: BTreeMap<Text, File>,
     /// The keys of the files whose bodies must be in the cache. These are the files for which the request gave a length.
-    pub(crate) with_bodies: BTreeSet<Text>,
+    pub(crate) keys_with_bodies: BTreeSet<Text>,
     /// The requested paths, each resolved to its route. Excludes related paths that were added automatically.
-    pub(crate) places: Vec<KeepablePath>,
+    pub(crate) requested_paths: Vec<KeepablePath>,
 }
 
 /// Memoizes what the members store under each stem (key prefix), so that each stem is queried only once.
 struct Contents<'a> {
     /// The handle for querying the members. If `None`, every file is treated as not stored.
     keeps: Option<&'a Keeps>,
-    known: HashMap<String, StemContent>,
+    by_stem: HashMap<String, StemContent>,
 }
 
-/// Resolves the URL paths in `wanted` into ledger file entries, and skips paths that no route caches. If `keeps` is given, also looks up
+/// Resolves the URL paths in `wanted_paths` into ledger file entries, and skips paths that no route caches. If `keeps` is given, also looks up
 /// which files are stored.
 pub(crate) async fn resolve(
     keeps: Option<&Keeps>,
     routes: &Routes,
-    wanted: &[WantedPaths],
+    wanted_paths: &[WantedPaths],
 ) -> Vec<ResolvedPaths> {
-    let mut contents = Contents { keeps, known: HashMap::new() };
-    let mut resolved: Vec<_> = wanted.iter().map(|_| ResolvedPaths::default()).collect();
-    let mut pending: Vec<_> = wanted
+    let mut contents = Contents { keeps, by_stem: HashMap::new() };
+    let mut resolved_paths: Vec<_> =
+        wanted_paths.iter().map(|_| ResolvedPaths::default()).collect();
+    let mut pending_files: Vec<_> = wanted_paths
         .iter()
         .enumerate()
-        .flat_map(|(at, paths)| paths.files.iter().map(move |file| (at, file.clone())))
+        .flat_map(|(index, paths)| paths.files.iter().map(move |file| (index, file.clone())))
         .collect();
-    for step in 0..MAX_DEPTH {
-        let mut found = BTreeMap::new();
-        for (at, file) in pending.drain(..) {
-            let Some(place) = wanted[at].locate(routes, &file.path) else { continue };
-            let stem = place.stem();
-            if !resolved[at].files.contains_key(&*stem) {
-                found.insert((at, stem), (place, file));
+    for depth in 0..MAX_DEPTH {
+        let mut new_files = BTreeMap::new();
+        for (index, file) in pending_files.drain(..) {
+            let Some(keepable_path) = wanted_paths[index].locate(routes, &file.path) else {
+                continue;
+            };
+            let stem = keepable_path.stem();
+            if !resolved_paths[index].files.contains_key(&*stem) {
+                new_files.insert((index, stem), (keepable_path, file));
             }
             tokio::task::consume_budget().await;
         }
-        if found.is_empty() {
+        if new_files.is_empty() {
             break;
         }
-        contents.load(found.keys().map(|(_, stem)| stem.as_str()).collect()).await;
-        for ((at, stem), (place, given)) in found {
-            let content = if given.is_tag { StemContent::default() } else { contents.get(&stem) };
+        contents.load(new_files.keys().map(|(_, stem)| stem.as_str()).collect()).await;
+        for ((index, stem), (keepable_path, wanted_file)) in new_files {
+            let content =
+                if wanted_file.is_tag { StemContent::default() } else { contents.get(&stem) };
             // Add related paths for each requested path. For a path that was itself added, do so only if it links to the next page of a
             // file list.
-            if step == 0 || content.link.is_some() {
-                pending.extend(
-                    place
+            if depth == 0 || content.link.is_some() {
+                pending_files.extend(
+                    keepable_path
                         .companions(&content)
                         .into_iter()
-                        .map(|path| (at, WantedFile { path, ..WantedFile::default() })),
+                        .map(|path| (index, WantedFile { path, ..WantedFile::default() })),
                 );
             }
-            let file = wanted[at].ledger_file(&stem, &place, &given, &content);
-            resolved[at].with_bodies.extend(given.bytes.map(|_| file.key.clone()));
-            resolved[at].places.extend((step == 0).then_some(place));
-            resolved[at].files.insert(file.key.clone(), file);
+            let file =
+                wanted_paths[index].ledger_file(&stem, &keepable_path, &wanted_file, &content);
+            resolved_paths[index]
+                .keys_with_bodies
+                .extend(wanted_file.bytes.map(|_| file.key.clone()));
+            resolved_paths[index].requested_paths.extend((depth == 0).then_some(keepable_path));
+            resolved_paths[index].files.insert(file.key.clone(), file);
             tokio::task::consume_budget().await;
         }
     }
     contents
         .load(
-            resolved
+            resolved_paths
                 .iter()
                 .flat_map(|paths| paths.files.values())
                 .filter_map(|file| file.blob.as_deref())
                 .collect(),
         )
         .await;
-    for file in resolved.iter_mut().flat_map(|paths| paths.files.values_mut()) {
+    for file in resolved_paths.iter_mut().flat_map(|paths| paths.files.values_mut()) {
         let Some(content) = file.blob.as_ref().map(|blob| contents.get(blob)) else { continue };
         file.is_indivisible |= is_indivisible(&content);
         file.stored.blob = content.part == StoredPart::Body;
         file.bytes = file.bytes.max(content.bytes);
     }
-    resolved
+    resolved_paths
 }
 
 impl WantedPaths {
@@ -121,21 +128,21 @@ impl WantedPaths {
     fn ledger_file(
         &self,
         stem: &str,
-        place: &KeepablePath,
-        given: &WantedFile,
+        path: &KeepablePath,
+        wanted_file: &WantedFile,
         content: &StemContent,
     ) -> File {
-        let digest = given
+        let digest = wanted_file
             .digest
             .as_deref()
             .filter(|digest| digest.starts_with("sha256:"))
             .or(content.digest.as_deref());
         File {
             key: stem.into(),
-            blob: place.blob(digest).map(Text::from),
-            bytes: given.bytes.unwrap_or_default().max(content.bytes),
-            url: format!("{}{}", self.host, given.path).into(),
-            role: role_of(&self.name, stem, &given.path, place.is_document()),
+            blob: path.blob(digest).map(Text::from),
+            bytes: wanted_file.bytes.unwrap_or_default().max(content.bytes),
+            url: format!("{}{}", self.host, wanted_file.path).into(),
+            role: role_of(&self.name, stem, &wanted_file.path, path.is_document()),
             stored: parts_under_key(content),
             is_indivisible: is_indivisible(content),
             purge_tags: content.tags.iter().map(|tag| tag.as_str().into()).collect(),
@@ -149,7 +156,7 @@ impl ResolvedPaths {
     /// generated from the version's record.
     pub(crate) fn first_missing(&self) -> Option<&File> {
         let files = || {
-            self.with_bodies
+            self.keys_with_bodies
                 .iter()
                 .filter_map(|key| self.files.get(key))
                 .filter(|file| file.role != FileRole::Document)
@@ -165,17 +172,17 @@ impl ResolvedPaths {
 impl Contents<'_> {
     async fn load(&mut self, stems: BTreeSet<&str>) {
         let Some(keeps) = self.keeps else { return };
-        let unknown: Vec<_> = stems
+        let uncached_stems: Vec<_> = stems
             .into_iter()
-            .filter(|stem| !self.known.contains_key(*stem))
+            .filter(|stem| !self.by_stem.contains_key(*stem))
             .map(str::to_owned)
             .collect();
-        let contents = keeps.contents(&unknown).await;
-        self.known.extend(unknown.into_iter().zip(contents));
+        let contents = keeps.contents(&uncached_stems).await;
+        self.by_stem.extend(uncached_stems.into_iter().zip(contents));
     }
 
     fn get(&self, stem: &str) -> StemContent {
-        self.known.get(stem).cloned().unwrap_or_default()
+        self.by_stem.get(stem).cloned().unwrap_or_default()
     }
 }
 

@@ -47,10 +47,10 @@ pub struct Keeps {
     pub(crate) records: RecentRecords,
     pub(super) members: Arc<KeepMembers>,
     /// Replicates kept files between cluster members. `None` on a standalone node.
-    pub(super) replicas: Option<Arc<Replicator>>,
+    pub(super) replicator: Option<Arc<Replicator>>,
     pub(super) scrubber: Scrubber,
     /// Makes a command's free-space check and the reservation of that space atomic with respect to other commands.
-    leasing: Mutex<()>,
+    reservation_lock: Mutex<()>,
     leases: Arc<LocalLeases>,
 }
 
@@ -63,15 +63,15 @@ impl Keeps {
             losses: KnownLosses::default(),
             imported_stems: parking_lot::Mutex::default(),
         });
-        let replicas = Replicator::start(&members).await;
+        let replicator = Replicator::start(&members).await;
         Arc::new(Self {
             records: RecentRecords::new(ledger.clone()),
             leases: LocalLeases::new(ledger.clone()),
             scrubber: Scrubber::new(ledger.copy.storage.clone()),
             ledger,
             members,
-            replicas,
-            leasing: Mutex::default(),
+            replicator,
+            reservation_lock: Mutex::default(),
         })
     }
 
@@ -110,8 +110,8 @@ impl Keeps {
     #[inline(never)]
     pub fn drain(&self, member: u64) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(async move {
-            match &self.replicas {
-                Some(replicas) => replicas.drain(member).await,
+            match &self.replicator {
+                Some(replicator) => replicator.drain(member).await,
                 None => Ok(()),
             }
         })
@@ -121,8 +121,8 @@ impl Keeps {
     #[inline(never)]
     pub fn fetch_share(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if let Some(replicas) = &self.replicas {
-                replicas.fetch_share().await;
+            if let Some(replicator) = &self.replicator {
+                replicator.fetch_share().await;
             }
         })
     }
@@ -208,17 +208,17 @@ impl Keeps {
         phase: LeasePhase,
         files: Vec<File>,
     ) -> Result<CommandLease, KeepError> {
-        let needs_room = phase == LeasePhase::Storing && !files.is_empty();
-        let leasing = self.leasing.lock().await;
+        let needs_space = phase == LeasePhase::Storing && !files.is_empty();
+        let reservation_guard = self.reservation_lock.lock().await;
         self.check_room(phase, &files).await?;
         let lease = self
             .leases
             .begin(requester, phase, files)
             .await
             .map_err(|error| self.members.explain_no_room(error))?;
-        drop(leasing);
-        if let Some(replicas) = self.replicas.as_ref().filter(|_| needs_room) {
-            lease.renew_during(replicas.make_room()).await;
+        drop(reservation_guard);
+        if let Some(replicator) = self.replicator.as_ref().filter(|_| needs_space) {
+            lease.renew_during(replicator.make_room()).await;
         }
         Ok(lease)
     }
@@ -230,8 +230,9 @@ impl Keeps {
     /// Releases the leases (temporary file protections) that aborted commands left on this node. Otherwise they would block `rm` and
     /// eviction until they expire.
     pub(crate) async fn end_abandoned_leases(&self) -> Result<(), KeepError> {
-        let abandoned = self.leasing.try_lock().map(|_leasing| self.leases.abandoned());
-        if let Some(leases) = abandoned.ok().filter(|leases| !leases.is_empty()) {
+        let abandoned_leases =
+            self.reservation_lock.try_lock().map(|_guard| self.leases.abandoned());
+        if let Some(leases) = abandoned_leases.ok().filter(|leases| !leases.is_empty()) {
             self.ledger
                 .commit(
                     Requester::default().stamp(now_ms()),
@@ -246,50 +247,51 @@ impl Keeps {
     /// call then waits until each stored file has a majority of its replicas, and returns the files that still lack some replicas.
     ///
     /// # Errors
-    /// Fails if a file listed in `with_bodies` is no longer stored, or if too few members have confirmed a file.
+    /// Fails if a file listed in `keys_with_bodies` is no longer stored, or if too few members have confirmed a file.
     pub(crate) async fn lease_and_replicate(
         &self,
         lease: &CommandLease,
         files: &[&File],
-        with_bodies: &BTreeSet<&Text>,
+        keys_with_bodies: &BTreeSet<&Text>,
     ) -> Result<StemShortages, KeepError> {
-        let lacking = lease.uncovered_files(files.iter().copied());
-        let required: Vec<_> =
-            files.iter().copied().filter(|file| with_bodies.contains(&file.key)).collect();
+        let uncovered_files = lease.uncovered_files(files.iter().copied());
+        let required_files: Vec<_> =
+            files.iter().copied().filter(|file| keys_with_bodies.contains(&file.key)).collect();
         let phase = lease.phase()?;
-        if let Some(replicas) = self.replicas.as_ref().filter(|_| phase != LeasePhase::Unprotected)
+        if let Some(replicator) =
+            self.replicator.as_ref().filter(|_| phase != LeasePhase::Unprotected)
         {
-            self.extend_lease(lease, LeasePhase::Copying, lacking).await?;
-            return replicas.replicate(lease.id, files, &required).await;
+            self.extend_lease(lease, LeasePhase::Copying, uncovered_files).await?;
+            return replicator.replicate(lease.id, files, &required_files).await;
         }
-        if !lacking.is_empty() {
-            self.extend_lease(lease, phase, lacking).await?;
+        if !uncovered_files.is_empty() {
+            self.extend_lease(lease, phase, uncovered_files).await?;
             // Check again that the files are stored. They were looked up before the lease covered them, so they may have been evicted
             // since.
-            if let Some(gone) = self
-                .lost_everywhere(required.into_iter().flat_map(stored_parts).collect())
+            if let Some(lost_stem) = self
+                .lost_everywhere(required_files.into_iter().flat_map(stored_parts).collect())
                 .await
                 .first()
             {
-                return Err(KeepError::file_is_gone(gone.file.host_and_path().1));
+                return Err(KeepError::file_is_gone(lost_stem.file.host_and_path().1));
             }
         }
         Ok(StemShortages::default())
     }
 
     /// Computes which members should store the files of an import. Files that are protected from eviction are included automatically, and
-    /// `unkept` lists the import's other files. Returns `None` on a standalone node.
+    /// `unkept_files` lists the import's other files. Returns `None` on a standalone node.
     pub(crate) async fn import_placement(
         &self,
-        unkept: Vec<File>,
+        unkept_files: Vec<File>,
     ) -> Option<Box<dyn ImportPlacement>> {
-        Some(self.replicas.as_ref()?.import_placement(unkept).await)
+        Some(self.replicator.as_ref()?.import_placement(unkept_files).await)
     }
 
     /// Recomputes which keeps have too few replicas. Call this after a ledger commit, so that the result includes newly kept artifacts.
     pub(crate) async fn update_shortages(&self) {
-        if let Some(replicas) = &self.replicas {
-            replicas.update_shortages().await;
+        if let Some(replicator) = &self.replicator {
+            replicator.update_shortages().await;
         }
     }
 
@@ -309,13 +311,13 @@ impl Keeps {
         phase: LeasePhase,
         files: Vec<File>,
     ) -> Result<(), KeepError> {
-        let needs_room = phase == LeasePhase::Storing && !files.is_empty();
-        let leasing = self.leasing.lock().await;
+        let needs_space = phase == LeasePhase::Storing && !files.is_empty();
+        let reservation_guard = self.reservation_lock.lock().await;
         self.check_room(phase, &files).await?;
         lease.renew(phase, files).await.map_err(|error| self.members.explain_no_room(error))?;
-        drop(leasing);
-        if let Some(replicas) = self.replicas.as_ref().filter(|_| needs_room) {
-            lease.renew_during(replicas.make_room()).await;
+        drop(reservation_guard);
+        if let Some(replicator) = self.replicator.as_ref().filter(|_| needs_space) {
+            lease.renew_during(replicator.make_room()).await;
         }
         Ok(())
     }
@@ -323,34 +325,36 @@ impl Keeps {
     /// Checks that there is room for `files`. Checks them together, so that the error message can suggest a cache size that fits them all.
     async fn check_room(&self, phase: LeasePhase, files: &[File]) -> Result<(), KeepError> {
         let ledger_bytes = LEDGER_BYTES_PER_COMMAND + files.len() as u64 * LEDGER_BYTES_PER_FILE;
-        let refusal = match &self.replicas {
+        let capacity_error = match &self.replicator {
             _ if files.is_empty() => None,
             _ if phase == LeasePhase::Unprotected => {
                 self.members.records_capacity_error(ledger_bytes).await
             }
-            Some(replicas) => return replicas.check_room(files).await,
+            Some(replicator) => return replicator.check_room(files).await,
             None => match self.extra_claim_bytes(files) {
                 0 => None,
-                further => self.members.capacity_error(further.saturating_add(ledger_bytes)).await,
+                extra_bytes => {
+                    self.members.capacity_error(extra_bytes.saturating_add(ledger_bytes)).await
+                }
             },
         };
-        refusal.map_or(Ok(()), |why| Err(KeepError::NoRoom(why)))
+        capacity_error.map_or(Ok(()), |message| Err(KeepError::NoRoom(message)))
     }
 
     /// Returns how many more bytes the cache must reserve to keep `files`, beyond the existing reservations.
     fn extra_claim_bytes(&self, files: &[File]) -> u64 {
         let mut stems = BTreeMap::<_, u64>::new();
         for (stem, bytes) in files.iter().flat_map(File::keys) {
-            let largest = stems.entry(stem).or_default();
-            *largest = bytes.max(*largest);
+            let max_bytes = stems.entry(stem).or_default();
+            *max_bytes = bytes.max(*max_bytes);
         }
         let region_size = self.storage().disks.region_size();
         let claim_of = |bytes: u64| Disks::claim_of(region_size, bytes.min(u64::MAX / 2));
         let ledger = self.ledger.read();
-        let further = stems.into_iter().map(|(stem, bytes)| {
+        let extra_bytes = stems.into_iter().map(|(stem, bytes)| {
             claim_of(bytes).saturating_sub(ledger.claim(stem).map_or(0, claim_of))
         });
-        further.fold(0, u64::saturating_add)
+        extra_bytes.fold(0, u64::saturating_add)
     }
 }
 
@@ -383,11 +387,11 @@ impl Keeps {
     /// Returns a summary of the stored responses under each stem (key prefix), merged over all reachable members.
     pub(crate) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut contents = self.members.contents(stems).await;
-        let Some(replicas) = &self.replicas else { return contents };
+        let Some(replicator) = &self.replicator else { return contents };
         for (stem, content) in stems.iter().zip(&mut contents) {
             if content.is_striped
                 && content.part < StoredPart::Body
-                && !replicas.lacks_slices(stem).await
+                && !replicator.lacks_slices(stem).await
             {
                 content.part = StoredPart::Body;
             }
@@ -401,10 +405,14 @@ impl Keeps {
         mut stems: Vec<StoredStem<'a>>,
     ) -> Vec<StoredStem<'a>> {
         let mut contents = self
-            .contents(&stems.iter().map(|stored| stored.stem.to_string()).collect::<Vec<_>>())
+            .contents(
+                &stems.iter().map(|stored_stem| stored_stem.stem.to_string()).collect::<Vec<_>>(),
+            )
             .await
             .into_iter();
-        stems.retain(|stored| contents.next().is_none_or(|content| !stored.is_stored_in(&content)));
+        stems.retain(|stored_stem| {
+            contents.next().is_none_or(|content| !stored_stem.is_stored_in(&content))
+        });
         stems
     }
 
@@ -420,30 +428,30 @@ impl Keeps {
             .is_none_or(|cluster| cluster.keeper(stem, KeeperChoice::LastingFirst).is_none())
     }
 
-    /// Whether this node should run the background task `chore` now: the task is assigned to this node, and the node's ledger is up to
+    /// Whether this node should run the background task `task_name` now: the task is assigned to this node, and the node's ledger is up to
     /// date.
-    pub(crate) fn should_run_chore(&self, chore: &str) -> bool {
-        self.owns(chore)
+    pub(crate) fn should_run_chore(&self, task_name: &str) -> bool {
+        self.owns(task_name)
             && self.ledger.standing() == Standing::Current
             && self.cluster().is_none_or(|cluster| {
                 cluster.may_serve() && self.storage().responses.doubt().is_none()
             })
     }
 
-    /// Returns the next eviction-protected version or path in `items` after the ID `earlier`, or the first one if `earlier` is `None`.
+    /// Returns the next eviction-protected version or path in `selection` after the ID `previous_id`, or the first one if `previous_id` is `None`.
     pub(super) fn next_held_item(
         &self,
-        items: &ItemSelection,
-        earlier: Option<&ItemId>,
+        selection: &ItemSelection,
+        previous_id: Option<&ItemId>,
     ) -> Option<HeldItem> {
-        HeldItem::next_after(&self.ledger.read(), items, earlier)
+        HeldItem::next_after(&self.ledger.read(), selection, previous_id)
     }
 
     /// Iterates over the stems (key prefixes) of all kept files, locking the ledger for one item at a time. May yield duplicates.
     pub(super) fn held_stems(&self) -> impl Iterator<Item = Text> {
-        let all = ItemSelection::All;
-        let first = self.next_held_item(&all, None);
-        let items = successors(first, move |item| self.next_held_item(&all, Some(&item.id)));
+        let selection = ItemSelection::All;
+        let first = self.next_held_item(&selection, None);
+        let items = successors(first, move |item| self.next_held_item(&selection, Some(&item.id)));
         items.flat_map(|item| item.files).flat_map(|file| [file.blob, Some(file.key)]).flatten()
     }
 
@@ -452,6 +460,6 @@ impl Keeps {
     }
 
     fn all_shortages(&self) -> Arc<BTreeMap<String, ReplicaShortage>> {
-        self.replicas.as_ref().map(|replicas| replicas.shortages()).unwrap_or_default()
+        self.replicator.as_ref().map(|replicator| replicator.shortages()).unwrap_or_default()
     }
 }

@@ -36,14 +36,15 @@ impl StoredStem<'_> {
 /// Finds the route and path at which clients request `file`. Returns `None` if no route maps to the file's key any more.
 pub(super) fn locate_file(routes: &Routes, file: &File) -> Option<KeepablePath> {
     let (host, path) = file.host_and_path();
-    let at = |host, path| {
-        KeepablePath::new(routes, host, path).filter(|place| place.stem() == *file.key)
+    let locate = |host, path| {
+        KeepablePath::new(routes, host, path)
+            .filter(|keepable_path| keepable_path.stem() == *file.key)
     };
-    at(host, path).or_else(|| {
+    locate(host, path).or_else(|| {
         // The route's path may have changed since the file was kept, so derive the current path from the cache key.
-        let moved = routes.resolve(&file.key, host)?;
-        KeepablePath::new(routes, &moved.host, &moved.target)
-            .filter(|place| place.stem() == *file.key)
+        let new_location = routes.resolve(&file.key, host)?;
+        KeepablePath::new(routes, &new_location.host, &new_location.target)
+            .filter(|keepable_path| keepable_path.stem() == *file.key)
     })
 }
 

@@ -21,9 +21,9 @@ impl Keeps {
     #[must_use]
     pub(crate) fn announce_import(&self, stem: &str) -> Arc<str> {
         let stem = Arc::from(stem);
-        let mut imported = self.members.imported_stems.lock();
-        imported.retain(|stem| stem.strong_count() > 0);
-        imported.push(Arc::downgrade(&stem));
+        let mut imported_stems = self.members.imported_stems.lock();
+        imported_stems.retain(|stem| stem.strong_count() > 0);
+        imported_stems.push(Arc::downgrade(&stem));
         stem
     }
 
@@ -33,13 +33,14 @@ impl Keeps {
         let stems: Vec<_> = {
             let ledger = self.ledger.read();
             let Some(lease) = ledger.leases().get(&lease.id) else { return };
-            let sliced = lease.files().flat_map(File::keys).filter(|(_, bytes)| *bytes > slice_len);
-            sliced.map(|(stem, _)| stem.to_string()).collect()
+            let sliced_bodies =
+                lease.files().flat_map(File::keys).filter(|(_, bytes)| *bytes > slice_len);
+            sliced_bodies.map(|(stem, _)| stem.to_string()).collect()
         };
         for stems in split_into_batches(&stems) {
-            let ask =
+            let call_member =
                 |member| self.call(member, MemberCall::DropStrays(stems.to_vec()), ANSWER_TIMEOUT);
-            if join_all(self.reachable_members().into_iter().map(ask))
+            if join_all(self.reachable_members().into_iter().map(call_member))
                 .await
                 .iter()
                 .any(Result::is_err)
@@ -67,14 +68,14 @@ impl Keeps {
         let responses = &self.storage().responses;
         // List the slices before asking the members. Any import that wrote one of these slices is then either reported as running or has
         // already ended.
-        let strays = responses.stray_slices(stem).await;
-        if strays.is_empty() {
+        let orphaned_slices = responses.stray_slices(stem).await;
+        if orphaned_slices.is_empty() {
             return;
         }
         let census = self.take_census(stem).await;
         let members =
             self.cluster().map_or_else(|| vec![self.local_id()], |cluster| cluster.members());
-        for slices in &strays {
+        for slices in &orphaned_slices {
             let is_held = self.ledger.read().is_held(&stem.into());
             if !is_held && !self.ledger.is_behind() && !may_get_head(slices, &census, &members) {
                 responses.drop_stray_slices(slices).await;

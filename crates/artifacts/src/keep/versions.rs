@@ -17,7 +17,7 @@ pub struct KeptVersions {
     ledger: Arc<SiteLedger>,
     /// The IDs of kept artifacts that the ledger stores as plain lists of paths, keyed by lowercase repository name. An artifact is stored
     /// this way if its mirror is unknown, or is of a type that does not record versions.
-    named_paths: HashMap<String, Vec<ItemId>>,
+    path_items: HashMap<String, Vec<ItemId>>,
     /// The replica shortage of each under-replicated keep, by the keep's name. A keep is an entry that protects an artifact or path from
     /// eviction.
     shortages: Arc<BTreeMap<String, ReplicaShortage>>,
@@ -28,16 +28,16 @@ impl KeptVersions {
         ledger: Arc<SiteLedger>,
         shortages: Arc<BTreeMap<String, ReplicaShortage>>,
     ) -> Self {
-        let mut named_paths = HashMap::<_, Vec<_>>::new();
+        let mut path_items = HashMap::<_, Vec<_>>::new();
         for (id, item) in ledger.read().paths() {
             if let Some(name) = artifact_name(item) {
-                named_paths
+                path_items
                     .entry(name.repository.to_ascii_lowercase())
                     .or_default()
                     .push(id.clone());
             }
         }
-        Self { ledger, named_paths, shortages }
+        Self { ledger, path_items, shortages }
     }
 
     /// Returns the sequence number of the ledger's latest change.
@@ -105,13 +105,15 @@ impl KeptVersions {
         };
         // In a prefix search, include every kept name without a `/`. Such a name may be short for `library/NAME`, which only the paths of
         // its files can tell.
-        let is_near = |kept: &ArtifactName| {
-            is_same_repository(name, kept)
-                || name.is_beginning && name.kind == kept.kind && !kept.repository.contains('/')
+        let may_match = |kept_name: &ArtifactName| {
+            is_same_repository(name, kept_name)
+                || name.is_beginning
+                    && name.kind == kept_name.kind
+                    && !kept_name.repository.contains('/')
         };
         let paths = ledger
             .paths()
-            .filter(|(_, item)| artifact_name(item).is_some_and(|kept| is_near(&kept)));
+            .filter(|(_, item)| artifact_name(item).is_some_and(|kept_name| may_match(&kept_name)));
         let version = |(_, item): (_, &Item)| {
             Some(KeptVersion {
                 name: artifact_name(item)?,
@@ -125,7 +127,7 @@ impl KeptVersions {
         let ArtifactName { kind, repository, .. } = &artifact.name;
         let spellings = [repository.as_str()].into_iter().chain(kind.short_name(repository));
         let paths = spellings
-            .filter_map(|spelling| self.named_paths.get(&spelling.to_ascii_lowercase()))
+            .filter_map(|spelling| self.path_items.get(&spelling.to_ascii_lowercase()))
             .flatten();
         let is_this_version = |id: &ItemId| matches!(id, ItemId::Version(_, version) if artifact.has_version(Some(version)));
         let versions = versions_of(ledger, &artifact.name)

@@ -27,21 +27,23 @@ pub(super) struct RepositoryItems {
 }
 
 impl HeldItem {
-    /// Steps through the eviction-protected ledger items in the selection `items`, in ID order. Returns the next item after the ID
-    /// `earlier`, or the first item if `earlier` is `None`.
+    /// Steps through the eviction-protected ledger items in the selection `selection`, in ID order. Returns the next item after the ID
+    /// `previous_id`, or the first item if `previous_id` is `None`.
     pub(super) fn next_after(
         ledger: &Ledger,
-        items: &ItemSelection,
-        earlier: Option<&ItemId>,
+        selection: &ItemSelection,
+        previous_id: Option<&ItemId>,
     ) -> Option<Self> {
-        match items {
+        match selection {
             ItemSelection::All => {
-                ledger.items_after(earlier).find_map(|(id, item)| Self::from_item(id, item))
+                ledger.items_after(previous_id).find_map(|(id, item)| Self::from_item(id, item))
             }
             ItemSelection::Only(ids) => {
-                let mut later = ids
-                    .range((earlier.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-                later.find_map(|id| Self::from_item(id, ledger.item(id)?))
+                let mut later_ids = ids.range((
+                    previous_id.map_or(Bound::Unbounded, Bound::Excluded),
+                    Bound::Unbounded,
+                ));
+                later_ids.find_map(|id| Self::from_item(id, ledger.item(id)?))
             }
         }
     }
@@ -123,13 +125,13 @@ pub(crate) fn versions_of<'a>(
             .filter(|long_name| !long_name.starts_with(&name.repository));
         let spellings = [name.repository.clone()].into_iter().chain(long_name);
         let versions = spellings.flat_map(move |spelling| {
-            let first = RepositoryId::new(mirror.clone(), &spelling);
-            let whole_name = (!name.is_beginning).then(|| first.name.clone());
-            let is_near = move |id: &ItemId| {
-                whole_name.is_none()
-                    || id.repository().map(|repository| &repository.name) == whole_name.as_ref()
+            let start_id = RepositoryId::new(mirror.clone(), &spelling);
+            let exact_name = (!name.is_beginning).then(|| start_id.name.clone());
+            let is_in_range = move |id: &ItemId| {
+                exact_name.is_none()
+                    || id.repository().map(|repository| &repository.name) == exact_name.as_ref()
             };
-            ledger.versions_from(first).take_while(move |(id, _)| is_near(id))
+            ledger.versions_from(start_id).take_while(move |(id, _)| is_in_range(id))
         });
         versions.filter(|(id, _)| {
             id.repository().is_some_and(|repository| name.selects(&repository.name))
@@ -140,13 +142,15 @@ pub(crate) fn versions_of<'a>(
 /// Returns the ledger items (artifact versions or sets of paths) whose eviction exemption has exactly this name.
 pub(super) fn items_kept_as<'a>(ledger: &'a Ledger, name: &str) -> Vec<&'a Item> {
     let mut ids = vec![ItemId::Paths(name.into())];
-    if let Ok(parsed) = name.parse::<ArtifactName>()
-        && let Some(version) = &parsed.version
+    if let Ok(parsed_name) = name.parse::<ArtifactName>()
+        && let Some(version) = &parsed_name.version
     {
         let spellings = || {
-            [parsed.repository.clone()].into_iter().chain(parsed.kind.long_name(&parsed.repository))
+            [parsed_name.repository.clone()]
+                .into_iter()
+                .chain(parsed_name.kind.long_name(&parsed_name.repository))
         };
-        for mirror in mirrors_of(ledger, &parsed) {
+        for mirror in mirrors_of(ledger, &parsed_name) {
             ids.extend(spellings().map(|spelling| {
                 RepositoryId::new(mirror.clone(), &spelling).version(version.as_str())
             }));
@@ -178,9 +182,10 @@ impl RepositoryItems {
     }
 
     fn load(ledger: &Ledger, repository: &RepositoryId) -> Self {
-        let recorded = ledger.versions(repository).filter(|(_, item)| item.is_recorded());
-        let mut versions: BTreeMap<_, _> =
-            recorded.map(|(id, item)| (id.clone(), (item.clone(), BTreeMap::new()))).collect();
+        let recorded_versions = ledger.versions(repository).filter(|(_, item)| item.is_recorded());
+        let mut versions: BTreeMap<_, _> = recorded_versions
+            .map(|(id, item)| (id.clone(), (item.clone(), BTreeMap::new())))
+            .collect();
         for tag in ledger.tags(repository) {
             let mut since_ms = 0;
             for entry in ledger.tag(repository, tag).collect::<Vec<_>>().into_iter().rev() {

@@ -20,9 +20,9 @@ pub(crate) struct UnnamedBlobs(Mutex<BTreeSet<String>>);
 
 impl UnnamedBlobs {
     pub(crate) fn add(&self, keys: impl IntoIterator<Item = String>) {
-        let mut all = self.0.lock();
-        let room = MAX_UNNAMED_BLOBS.saturating_sub(all.len());
-        all.extend(keys.into_iter().take(room));
+        let mut blobs = self.0.lock();
+        let remaining_capacity = MAX_UNNAMED_BLOBS.saturating_sub(blobs.len());
+        blobs.extend(keys.into_iter().take(remaining_capacity));
     }
 
     pub(crate) fn take(&self) -> BTreeSet<String> {
@@ -54,30 +54,31 @@ pub(super) async fn covered_responses(
     };
     let store = responses.clone();
     let roots = discard.roots.clone();
-    let of_kind = roots.iter().filter(|(_, is_of_kind)| *is_of_kind).map(|(root, _)| root.clone());
+    let mirror_roots =
+        roots.iter().filter(|(_, is_of_kind)| *is_of_kind).map(|(root, _)| root.clone());
     // A model hub's keys all begin with the URL of its origin. Image layers and packages may come from any server, so finding them takes a
     // scan of all keys.
-    let prefixes = if kind.is_hub() { of_kind.collect() } else { vec![String::new()] };
+    let prefixes = if kind.is_hub() { mirror_roots.collect() } else { vec![String::new()] };
     // When only some commits of a model are removed, leave the file bodies, because other commits may share an unchanged file. Clients
     // cannot reach a body unless a stored URL still maps to it.
     let spares_bodies = kind.is_hub() && discard.references.is_some();
     let listing = tokio::task::spawn_blocking(move || {
-        let mut found = BTreeMap::new();
-        let is_whole = store.each_key(&prefixes, |key| {
+        let mut matches = BTreeMap::new();
+        let is_complete = store.each_key(&prefixes, |key| {
             if let Some(key) = ResponseKey::of_response(key)
                 && !(spares_bodies && key.form == KeyForm::Body)
                 && let Some((root, subject)) = subject_of(&key, &name, &roots)
             {
-                found.insert(key.head.to_owned(), (root.to_owned(), subject.version));
+                matches.insert(key.head.to_owned(), (root.to_owned(), subject.version));
             }
         });
-        is_whole.then_some(found)
+        is_complete.then_some(matches)
     });
-    let mut covered = Vec::new();
-    let goes = |reference: Option<&String>| {
+    let mut matched_responses = Vec::new();
+    let is_removed = |reference: Option<&String>| {
         reference
             .zip(discard.references.as_ref())
-            .is_some_and(|(reference, going)| going.contains(reference))
+            .is_some_and(|(reference, removed_references)| removed_references.contains(reference))
     };
     for (key, (root, version)) in listing.await.ok()?? {
         let mut content = StemContent::default();
@@ -85,21 +86,21 @@ pub(super) async fn covered_responses(
             content = responses.content_of(&key).await.unwrap_or_else(|_| StemContent::unknown());
         }
         let target = if kind.is_hub() { &content.commit } else { &content.digest };
-        let is_pointer = goes(target.as_ref()) && version.is_some() && version != *target;
+        let is_pointer = is_removed(target.as_ref()) && version.is_some() && version != *target;
         if discard.references.is_none()
             || content.is_unknown
-            || goes(version.as_ref())
-            || goes(target.as_ref())
+            || is_removed(version.as_ref())
+            || is_removed(target.as_ref())
         {
             let digest = content.digest.filter(|digest| digest.starts_with("sha256:"));
-            covered.push(CoveredResponse {
+            matched_responses.push(CoveredResponse {
                 key,
                 blob: digest.map(|digest| format!("{root}#{digest}")),
                 is_pointer,
             });
         }
     }
-    Some(covered)
+    Some(matched_responses)
 }
 
 /// If `key` belongs to a repository that matches `name`, splits it into the origin's URL prefix and a `Subject` (repository, version and
@@ -111,7 +112,7 @@ fn subject_of<'a>(
 ) -> Option<(&'a str, Subject)> {
     let url = key.url;
     // The roots are sorted, so the last one that matches the URL is the longest match.
-    let (root_len, is_elsewhere) = match roots.iter().rfind(|(root, _)| url.starts_with(root)) {
+    let (root_len, is_other_server) = match roots.iter().rfind(|(root, _)| url.starts_with(root)) {
         _ if key.form == KeyForm::Blob => return None,
         Some((root, true)) => (root.len(), false),
         // The URL is under no known origin. If a mirror fetched it from another server, the key always has a suffix after the URL.
@@ -122,10 +123,10 @@ fn subject_of<'a>(
         }
         _ => return None,
     };
-    let subject = name.kind.subject(&place_of(url, root_len, is_elsewhere))?;
+    let subject = name.kind.subject(&place_of(url, root_len, is_other_server))?;
     // On a server other than the origin, accept a package's path only if it names a version, because almost any path would parse as a
     // package's index page.
-    let is_certain = !is_elsewhere || name.kind.has_blobs() || subject.version.is_some();
+    let is_certain = !is_other_server || name.kind.has_blobs() || subject.version.is_some();
     (is_certain && name.selects(&subject.repository)).then(|| (&url[..root_len], subject))
 }
 

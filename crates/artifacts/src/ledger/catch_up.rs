@@ -70,18 +70,20 @@ fn next_step(
         PeerStanding::Older => Some(Standing::Unswitched),
         PeerStanding::Silent(_) => None,
     };
-    if let Some((current, _)) =
+    if let Some((current_member, _)) =
         peers.iter().find(|(_, peer)| standing_of(peer) == Some(Standing::Current))
     {
-        return Step::TakeCopyOf(*current);
+        return Step::TakeCopyOf(*current_member);
     }
-    let gives_way = |(other, peer): &(u64, PeerStanding)| match peer {
-        PeerStanding::Answering(theirs) => (theirs.rank, member) < (status.rank, *other),
+    let is_outranked = |(peer_id, peer): &(u64, PeerStanding)| match peer {
+        PeerStanding::Answering(peer_status) => {
+            (peer_status.rank, member) < (status.rank, *peer_id)
+        }
         PeerStanding::Older => false,
-        PeerStanding::Silent(is_lasting) => !is_lasting,
+        PeerStanding::Silent(is_voter) => !is_voter,
     };
     let is_unswitched = |standing| standing == Some(Standing::Unswitched);
-    if status.rank > 0 && peers.iter().all(gives_way) {
+    if status.rank > 0 && peers.iter().all(is_outranked) {
         Step::Found
     } else if is_unswitched(Some(status.standing))
         || status.standing == Standing::Behind
@@ -116,7 +118,7 @@ impl MemberLedger<'_> {
     /// Makes one attempt to bring the ledger copy up to date. If this member may have missed purges, then drops the cached responses that
     /// could be affected.
     pub(super) async fn catch_up(self) -> Result<(), KeepError> {
-        let mut legacy = self.follower.legacy.lock().await;
+        let mut legacy = self.follower.legacy_records.lock().await;
         if self.follower.standing() != Standing::Current {
             self.take_step(&mut legacy).await?;
         }
@@ -133,30 +135,30 @@ impl MemberLedger<'_> {
         let responses = &self.copy.storage.responses;
         // Read `doubt` before the sync state. A member that misses a purge is marked as behind before `doubt` is set, so this order cannot
         // pair a new `doubt` with an old sync state.
-        let Some(seen) = responses.doubt() else { return Ok(()) };
+        let Some(doubt_marker) = responses.doubt() else { return Ok(()) };
         let _state = self.follower.state.lock().await;
         if self.follower.standing() == standing {
-            let spared = spared::all_files_of(&self.copy.read());
-            responses.sort_out(spared).await?;
-            responses.end_doubt(seen).await;
+            let spared_files = spared::all_files_of(&self.copy.read());
+            responses.sort_out(spared_files).await?;
+            responses.end_doubt(doubt_marker).await;
         }
         Ok(())
     }
 
     /// Takes a ledger snapshot for [`MemberCall::LedgerCopy`]. Returns `None` if this member's copy is not up to date.
     pub(super) async fn snapshot_for_transfer(self) -> Option<LedgerTransfer> {
-        let applied = self.cluster.applied();
+        let applied_index = self.cluster.applied();
         let state = self.follower.state.lock().await;
         (self.follower.standing() == Standing::Current).then(|| LedgerTransfer {
-            index: applied.max(state.age.place.index),
+            index: applied_index.max(state.age.place.index),
             snapshot: self.copy.read().snapshot().clone(),
         })
     }
 
     pub(super) async fn peer_standings(self) -> Vec<(u64, PeerStanding)> {
-        let mut others = self.cluster.members();
-        others.retain(|member| *member != self.cluster.id());
-        let ask = |member| async move {
+        let mut other_members = self.cluster.members();
+        other_members.retain(|member| *member != self.cluster.id());
+        let query_member = |member| async move {
             let peer =
                 match self.cluster.call(member, MemberCall::LedgerStatus, STATUS_TIMEOUT).await {
                     Ok(MemberAnswer::LedgerStatus(status)) => PeerStanding::Answering(status),
@@ -165,37 +167,37 @@ impl MemberLedger<'_> {
                 };
             (member, peer)
         };
-        join_all(others.into_iter().map(ask).collect::<Vec<_>>()).await
+        join_all(other_members.into_iter().map(query_member).collect::<Vec<_>>()).await
     }
 
-    /// Appends the ledger change `json` to the Raft log, split over several entries if needed. `number` identifies the change in those
+    /// Appends the ledger change `json` to the Raft log, split over several entries if needed. `change_id` identifies the change in those
     /// entries. The last entry also carries `purge`, if given. Returns the number of purged objects.
     pub(super) async fn propose(
         self,
-        number: u64,
+        change_id: u64,
         json: &[u8],
         purge: Option<&straightway_cache::Purge>,
     ) -> Result<u64, KeepError> {
         /// Maximum number of log entries appended concurrently.
         const AT_ONCE: usize = 8;
-        let (parts, last) = entry::encode_change(number, json);
-        for some in parts.chunks(AT_ONCE) {
-            let appending: Vec<_> =
-                some.iter().map(|part| self.cluster.append(part, None)).collect();
-            futures_util::future::try_join_all(appending).await?;
+        let (parts, final_entry) = entry::encode_change(change_id, json);
+        for batch in parts.chunks(AT_ONCE) {
+            let appends: Vec<_> =
+                batch.iter().map(|part| self.cluster.append(part, None)).collect();
+            futures_util::future::try_join_all(appends).await?;
         }
-        Ok(self.cluster.append(&last, purge).await?)
+        Ok(self.cluster.append(&final_entry, purge).await?)
     }
 
     async fn take_step(self, legacy: &mut LegacyRecords) -> Result<(), KeepError> {
-        // Read `doubt`, the marker for missed purges, before waiting for the log. It is set before a Raft snapshot is installed, so the
+        // Read `doubt_marker`, the marker for missed purges, before waiting for the log. It is set before a Raft snapshot is installed, so the
         // wait then covers that installation.
-        let doubt = self.copy.storage.responses.doubt();
+        let doubt_marker = self.copy.storage.responses.doubt();
         self.await_log().await?;
         if legacy.is_from_other_cluster(self.cluster.cluster_id().as_deref()) {
-            let mut turn = self.copy.write_turn().await;
-            if turn.is_provisional() {
-                turn.store(None).await?;
+            let mut write_guard = self.copy.write_turn().await;
+            if write_guard.is_provisional() {
+                write_guard.store(None).await?;
             }
             legacy.clear();
         }
@@ -205,22 +207,26 @@ impl MemberLedger<'_> {
             .write_turn()
             .await
             .stored_log_position()
-            .is_some_and(|place| place.folder == age.place.folder);
+            .is_some_and(|position| position.folder == age.place.folder);
         let status = status(self.copy, self.follower);
         match next_step(self.cluster.id(), status, was_current, &self.peer_standings().await) {
             Step::TakeCopyOf(member) => self.take_copy_of(member).await,
             Step::Found => {
                 let records = self.cluster.records();
                 if !was_current {
-                    self.follow_legacy(legacy, doubt).await?;
+                    self.follow_legacy(legacy, doubt_marker).await?;
                 }
-                let number = getrandom::u64().unwrap_or_default();
+                let attempt_id = getrandom::u64().unwrap_or_default();
                 self.follower.state.lock().await.founding =
-                    Some(FoundingAttempt { number, records });
-                Ok(self.cluster.append(&entry::encode_founding(number), None).await.map(drop)?)
+                    Some(FoundingAttempt { id: attempt_id, records });
+                Ok(self
+                    .cluster
+                    .append(&entry::encode_founding(attempt_id), None)
+                    .await
+                    .map(drop)?)
             }
             Step::ServeUnswitched => {
-                self.follow_legacy(legacy, doubt).await?;
+                self.follow_legacy(legacy, doubt_marker).await?;
                 let state = self.follower.state.lock().await;
                 if self.follower.standing() == Standing::Behind && state.age == age {
                     self.follower.become_unswitched(&state).await;
@@ -232,61 +238,64 @@ impl MemberLedger<'_> {
     }
 
     async fn take_copy_of(self, member: u64) -> Result<(), KeepError> {
-        let mut theirs = self.fetch(member).await?;
-        let contribution = self
+        let mut peer_copy = self.fetch(member).await?;
+        let local_content = self
             .follower
             .state
             .lock()
             .await
             .content_to_merge(&self.copy.write_turn().await, self.copy);
         if let Some(content) =
-            contribution.filter(|content| !theirs.1.position().covers(content.position()))
+            local_content.filter(|content| !peer_copy.1.position().covers(content.position()))
         {
             let action = Action::Commit(None, Command::Merge(Box::new(content)));
-            theirs.1.check(&action)?;
+            peer_copy.1.check(&action)?;
             let change = Change { stamp: Stamp { time_ms: now_ms(), ..Stamp::default() }, action };
             let json = run_blocking(move || json_line(&change)).await?;
             self.propose(getrandom::u64().unwrap_or_default(), &json, None).await?;
-            theirs = self.fetch(member).await?;
+            peer_copy = self.fetch(member).await?;
         }
-        let (index, ledger) = theirs;
+        let (index, ledger) = peer_copy;
         // Wait until this member has seen the log entry of every change in the downloaded ledger. If one of those changes removed
-        // responses, the `doubt` read below then shows the missed purge.
+        // responses, the `doubt_marker` read below then shows the missed purge.
         self.await_log().await?;
         let mut state = self.follower.state.lock().await;
-        let mut turn = self.copy.write_turn().await;
-        let lacks_own = state
-            .content_to_merge(&turn, self.copy)
+        let mut write_guard = self.copy.write_turn().await;
+        let lacks_local_content = state
+            .content_to_merge(&write_guard, self.copy)
             .is_some_and(|content| !ledger.position().covers(content.position()));
-        if index < state.gap || lacks_own || self.follower.standing() == Standing::Current {
+        if index < state.required_index
+            || lacks_local_content
+            || self.follower.standing() == Standing::Current
+        {
             return Ok(());
         }
-        let doubt = self.copy.storage.responses.doubt();
-        self.replace(&mut turn, ledger, doubt, false).await?;
-        self.follower.become_current(&mut state, &mut turn, self.copy, index).await;
-        if let Some(seen) = doubt {
-            self.copy.storage.responses.end_doubt(seen).await;
+        let doubt_marker = self.copy.storage.responses.doubt();
+        self.replace(&mut write_guard, ledger, doubt_marker, false).await?;
+        self.follower.become_current(&mut state, &mut write_guard, self.copy, index).await;
+        if let Some(marker) = doubt_marker {
+            self.copy.storage.responses.end_doubt(marker).await;
         }
         Ok(())
     }
 
     /// Builds a provisional ledger while the cluster has none yet. Its source is the legacy keep records, in which an earlier release wrote
-    /// eviction protection to the Raft log. `doubt` is `Some` if this member may have missed purges.
+    /// eviction protection to the Raft log. `doubt_marker` is `Some` if this member may have missed purges.
     async fn follow_legacy(
         self,
         legacy: &mut LegacyRecords,
-        doubt: Option<u64>,
+        doubt_marker: Option<u64>,
     ) -> Result<(), KeepError> {
         let has_changed = legacy.reload(&**self.cluster).await?;
-        if !has_changed && (doubt.is_none() || legacy.is_empty()) {
+        if !has_changed && (doubt_marker.is_none() || legacy.is_empty()) {
             return self.resolve_doubt(Standing::Unswitched).await;
         }
         let mut state = self.follower.state.lock().await;
-        let mut turn = self.copy.write_turn().await;
+        let mut write_guard = self.copy.write_turn().await;
         if self.follower.standing() == Standing::Current {
             return Ok(());
         }
-        if !turn.is_provisional() {
+        if !write_guard.is_provisional() {
             state.own_ledger = Some(self.copy.read().clone());
         }
         let mut ledger = state.own_ledger.clone().unwrap_or_else(blank_ledger);
@@ -295,28 +304,28 @@ impl MemberLedger<'_> {
             migrate(&mut ledger, records.iter().map(Arc::as_ref));
             ledger
         });
-        self.replace(&mut turn, ledger.await?, doubt, true).await?;
-        turn.protect_provisionally().await.unwrap_or_else(|error| log_write_failure(&error));
-        if let Some(seen) = doubt {
-            self.copy.storage.responses.end_doubt(seen).await;
+        self.replace(&mut write_guard, ledger.await?, doubt_marker, true).await?;
+        write_guard.protect_provisionally().await.unwrap_or_else(|error| log_write_failure(&error));
+        if let Some(marker) = doubt_marker {
+            self.copy.storage.responses.end_doubt(marker).await;
         }
         Ok(())
     }
 
-    /// Replaces this member's ledger copy with `ledger`. `doubt` is `Some` if the member may have missed purges. In that case, first
+    /// Replaces this member's ledger copy with `ledger`. `doubt_marker` is `Some` if the member may have missed purges. In that case, first
     /// compares the two ledgers and drops the cached responses that may have been purged.
     async fn replace(
         self,
-        turn: &mut WriteTurn<'_>,
+        write_guard: &mut WriteTurn<'_>,
         ledger: Ledger,
-        doubt: Option<u64>,
+        doubt_marker: Option<u64>,
         is_provisional: bool,
     ) -> Result<(), KeepError> {
-        if doubt.is_some() {
-            let spared = spared::unpurged_between(&self.copy.read(), &ledger);
-            self.copy.storage.responses.sort_out(spared).await?;
+        if doubt_marker.is_some() {
+            let spared_files = spared::unpurged_between(&self.copy.read(), &ledger);
+            self.copy.storage.responses.sort_out(spared_files).await?;
         }
-        turn.replace(ledger, is_provisional);
+        write_guard.replace(ledger, is_provisional);
         Ok(())
     }
 

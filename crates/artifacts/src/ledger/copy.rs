@@ -37,17 +37,17 @@ pub(crate) struct LedgerCopy {
     pub(crate) storage: KeepStorage,
     pub(crate) claims: RwLock<MemberClaims>,
     /// Notified after each change.
-    pub(crate) changed: watch::Sender<()>,
+    pub(crate) change_sender: watch::Sender<()>,
     /// A counter for invalidating cached artifact records. Incremented on each change that may affect records, and when the member falls
     /// behind or catches up.
     pub(crate) revision: ChangeCounter,
     pub(crate) unnamed_blobs: UnnamedBlobs,
     pub(super) proxy: OnceLock<Weak<Proxy>>,
     /// This node's member ID, set once the node has joined its cluster.
-    pub(super) member: OnceLock<u64>,
+    pub(super) member_id: OnceLock<u64>,
     ledger: RwLock<Ledger>,
     /// The items that have changed since the last [`Self::take_edited`].
-    edited: Mutex<ItemSelection>,
+    edited_items: Mutex<ItemSelection>,
     /// The history entries of [`Self::record_purge`] that wait for the write lock, or for another attempt after a failed write.
     unrecorded_purges: Mutex<Vec<Change>>,
     /// The write lock. Held from the validation of a change until the change has been applied to the cache.
@@ -74,7 +74,7 @@ struct Writer {
     /// persisted.
     is_provisional: bool,
     /// Whether this process has already given the ledger a new ID with [`WriteTurn::fork`].
-    has_branched: bool,
+    has_forked: bool,
 }
 
 /// A guard for exclusive write access to the ledger.
@@ -90,8 +90,9 @@ impl LedgerCopy {
         storage: KeepStorage,
         is_member: bool,
     ) -> Result<(Self, LedgerSource, LegacyNotes), KeepError> {
-        let (found, FoundLedger { ledger, source, unfinished }) = read_keeps(&storage).await?;
-        let FoundKeeps { records, protection, legacy } = found;
+        let (found_keeps, FoundLedger { ledger, source, pending_discards }) =
+            read_keeps(&storage).await?;
+        let FoundKeeps { records, protection, legacy } = found_keeps;
         let store = LedgerStore::new(storage.clone(), &records, source == LedgerSource::Store);
         storage.responses.add_secrets([&store.head().secrets[..], legacy.secrets()].concat()).await;
         let is_provisional = matches!(source, LedgerSource::ClusterKeeps | LedgerSource::Salvage);
@@ -104,23 +105,23 @@ impl LedgerCopy {
             protection,
             legacy_names: legacy.names().to_vec(),
             is_provisional,
-            has_branched: false,
+            has_forked: false,
         };
         let copy = Self {
             storage,
             claims: RwLock::new(claims),
-            changed: watch::Sender::default(),
+            change_sender: watch::Sender::default(),
             revision: ChangeCounter::default(),
             unnamed_blobs: UnnamedBlobs::default(),
             proxy: OnceLock::new(),
-            member: OnceLock::new(),
+            member_id: OnceLock::new(),
             ledger: RwLock::new(ledger),
-            edited: Mutex::default(),
+            edited_items: Mutex::default(),
             unrecorded_purges: Mutex::default(),
             writer: tokio::sync::RwLock::new(writer),
             summary: Summary::default(),
         };
-        let mut turn = copy.write_turn().await;
+        let mut write_guard = copy.write_turn().await;
         if source == LedgerSource::Salvage {
             tracing::error!(
                 "both copies of the ledger are damaged; the files that it has kept stay protected"
@@ -130,19 +131,20 @@ impl LedgerCopy {
                 keeps = legacy.names().len(),
                 "the keeps of an earlier release are moved into the ledger"
             );
-            turn.store(None).await.unwrap_or_else(|error| log_write_failure(&error));
+            write_guard.store(None).await.unwrap_or_else(|error| log_write_failure(&error));
         } else if source == LedgerSource::Store {
             // Only log a failure of these writes. The node can serve without them, and retries them later.
-            turn.writer
+            write_guard
+                .writer
                 .store
                 .repair(&records)
                 .await
                 .unwrap_or_else(|error| log_write_failure(&error));
-            turn.finish_discards(&unfinished).await;
-            turn.protect_all().await.unwrap_or_else(|error| log_write_failure(&error));
+            write_guard.finish_discards(&pending_discards).await;
+            write_guard.protect_all().await.unwrap_or_else(|error| log_write_failure(&error));
         }
-        turn.publish(true);
-        drop(turn);
+        write_guard.publish(true);
+        drop(write_guard);
         Ok((copy, source, legacy))
     }
 
@@ -162,7 +164,7 @@ impl LedgerCopy {
 
     /// Returns the ledger items that have changed since the previous call, and clears that set.
     pub(crate) fn take_edited(&self) -> ItemSelection {
-        std::mem::take(&mut self.edited.lock())
+        std::mem::take(&mut self.edited_items.lock())
     }
 
     pub(crate) fn has_versions(&self) -> bool {
@@ -185,9 +187,9 @@ impl LedgerCopy {
 
     /// Waits until [`Self::protects_any`] returns `true`.
     pub(crate) async fn wait_until_protecting(&self) {
-        let mut changed = self.changed.subscribe();
+        let mut changes = self.change_sender.subscribe();
         while !self.protects_any() {
-            drop(changed.changed().await);
+            drop(changes.changed().await);
         }
     }
 
@@ -201,40 +203,41 @@ impl LedgerCopy {
 
     /// Writes the queued history entries of purges. If the write fails, they stay queued for the next call.
     pub(super) async fn write_unrecorded_purges(&self) -> Result<(), KeepError> {
-        let mut turn = self.write_turn().await;
+        let mut write_guard = self.write_turn().await;
         let changes = std::mem::take(&mut *self.unrecorded_purges.lock());
         if changes.is_empty() {
             return Ok(());
         }
         let lines: Vec<u8> = changes.iter().flat_map(json_line).collect();
-        let mut written = turn.fork().await;
-        if written.is_ok() {
-            written = turn.writer.store.append(&lines, None, true).await.map_err(KeepError::from);
+        let mut result = write_guard.fork().await;
+        if result.is_ok() {
+            result =
+                write_guard.writer.store.append(&lines, None, true).await.map_err(KeepError::from);
         }
-        if written.is_err() {
-            let mut queued = self.unrecorded_purges.lock();
-            let later = std::mem::replace(&mut *queued, changes);
-            queued.extend(later);
-            queued.truncate(MAX_UNRECORDED_PURGES);
-            return written;
+        if result.is_err() {
+            let mut queue = self.unrecorded_purges.lock();
+            let newer_changes = std::mem::replace(&mut *queue, changes);
+            queue.extend(newer_changes);
+            queue.truncate(MAX_UNRECORDED_PURGES);
+            return result;
         }
-        changes.into_iter().try_for_each(|change| turn.apply(change).map(drop))
+        changes.into_iter().try_for_each(|change| write_guard.apply(change).map(drop))
     }
 
     /// Replaces the persisted change log with a snapshot, if that saves enough space. Writing the snapshot does not block new changes.
     pub(super) async fn compact(&self) -> Result<(), KeepError> {
-        let mut turn = self.write_turn().await;
+        let mut write_guard = self.write_turn().await;
         let size = self.read().stored_size();
         let has_lease = !self.read().leases().is_empty();
-        if !turn.writer.store.should_compact(size, has_lease) {
+        if !write_guard.writer.store.should_compact(size, has_lease) {
             return Ok(());
         }
-        let cut = turn.writer.store.begin_compaction().await?;
+        let cut_point = write_guard.writer.store.begin_compaction().await?;
         let snapshot = self.read().snapshot().clone();
-        drop(turn);
+        drop(write_guard);
         let run =
             PieceRun::write(&self.storage, &run_blocking(|| snapshot.into_stream()).await?).await?;
-        Ok(self.write_turn().await.writer.store.finish_compaction(run, size, cut).await?)
+        Ok(self.write_turn().await.writer.store.finish_compaction(run, size, cut_point).await?)
     }
 }
 
@@ -248,23 +251,23 @@ impl WriteTurn<'_> {
     pub(crate) async fn write(&mut self, change: Change) -> Result<Effects, KeepError> {
         self.fork().await?;
         self.copy.read().check(&change.action)?;
-        let raised = self.raise_claims(&change.action);
-        let mut written = self.writer.protection.write(&self.copy.storage).await;
-        if raised.is_empty() {
+        let raised_stems = self.raise_claims(&change.action);
+        let mut result = self.writer.protection.write(&self.copy.storage).await;
+        if raised_stems.is_empty() {
             // This change protects no new files, so a failed write concerns only an earlier change. Ignore the error, because it must not
             // block a removal.
-            written = Ok(());
+            result = Ok(());
         }
-        if written.is_ok() {
-            written = self.writer.store.append(&json_line(&change), None, false).await;
+        if result.is_ok() {
+            result = self.writer.store.append(&json_line(&change), None, false).await;
         }
-        if let Err(error) = written {
-            self.update_claims(&raised);
+        if let Err(error) = result {
+            self.update_claims(&raised_stems);
             drop(self.writer.protection.write(&self.copy.storage).await);
             return Err(error.into());
         }
         let effects = self.apply(change)?;
-        self.update_claims(&raised);
+        self.update_claims(&raised_stems);
         self.protect().await.unwrap_or_else(|error| log_write_failure(&error));
         Ok(effects)
     }
@@ -289,27 +292,27 @@ impl WriteTurn<'_> {
         &mut self,
         change: Change,
         id: LedgerId,
-        place: LogPlace,
+        position: LogPlace,
     ) -> Result<Effects, KeepError> {
         self.copy.read().check(&change.action)?;
         if self.copy.read().number() == 0 {
             self.apply(Change { stamp: change.stamp.clone(), action: Action::Branch(id) })?;
             // Persist the empty ledger first, because a restart would take protected keys without a ledger for damage. Index 0 means that
             // no change has been applied.
-            self.store(Some(LogPlace { index: 0, ..place }))
+            self.store(Some(LogPlace { index: 0, ..position }))
                 .await
                 .unwrap_or_else(|error| log_write_failure(&error));
         }
         let json = json_line(&change);
-        let raised = self.raise_claims(&change.action);
+        let raised_stems = self.raise_claims(&change.action);
         let effects = self.apply(change)?;
-        self.update_claims(&raised);
+        self.update_claims(&raised_stems);
         self.protect().await.unwrap_or_else(|error| log_write_failure(&error));
-        self.discard(&effects.discards, place.index).await;
+        self.discard(&effects.discards, position.index).await;
         if !self.writer.store.is_current() {
             return Ok(effects);
         }
-        if let Err(error) = self.writer.store.append(&json, Some(place), true).await {
+        if let Err(error) = self.writer.store.append(&json, Some(position), true).await {
             log_write_failure(&error);
             self.writer.store.mark_outdated();
         }
@@ -319,7 +322,7 @@ impl WriteTurn<'_> {
     /// Replaces the in-memory ledger, and marks the persisted ledger as outdated.
     pub(super) fn replace(&mut self, ledger: Ledger, is_provisional: bool) {
         let _replaced = std::mem::replace(&mut *self.copy.ledger.write(), ledger);
-        self.copy.edited.lock().add(ItemSelection::All);
+        self.copy.edited_items.lock().add(ItemSelection::All);
         self.writer.is_provisional = is_provisional;
         self.writer.store.mark_outdated();
         self.publish(true);
@@ -337,7 +340,7 @@ impl WriteTurn<'_> {
     /// Gives the ledger a new random ID, once per process. A standalone node's cache file may be a copy or a backup, and copies that
     /// diverge must not share an ID.
     pub(super) async fn fork(&mut self) -> Result<(), KeepError> {
-        if self.writer.has_branched && self.writer.store.is_current() {
+        if self.writer.has_forked && self.writer.store.is_current() {
             return Ok(());
         }
         if !self.writer.store.is_current() {
@@ -346,7 +349,7 @@ impl WriteTurn<'_> {
         let change = Change { stamp: Stamp::default(), action: Action::Branch(new_id()) };
         self.writer.store.append(&json_line(&change), None, false).await?;
         let effects = self.apply(change)?;
-        self.writer.has_branched = true;
+        self.writer.has_forked = true;
         self.protect().await.unwrap_or_else(|error| log_write_failure(&error));
         self.finish_discards(&effects.discards).await;
         Ok(())
@@ -356,21 +359,21 @@ impl WriteTurn<'_> {
         let is_commit = matches!(change.action, Action::Commit(..));
         let mut effects = self.copy.ledger.write().apply(change)?;
         effects.history.iter().for_each(log_entry);
-        self.copy.edited.lock().add(ItemSelection::Only(std::mem::take(&mut effects.edited)));
+        self.copy.edited_items.lock().add(ItemSelection::Only(std::mem::take(&mut effects.edited)));
         self.update_claims(effects.protected.keys().chain(&effects.unprotected));
         self.publish(is_commit);
         Ok(effects)
     }
 
-    async fn discard(&self, discards: &BTreeSet<Discard>, index: u64) {
+    async fn discard(&self, discards: &BTreeSet<Discard>, log_index: u64) {
         let proxy = self.copy.proxy.get().and_then(Weak::upgrade);
         let discarder = Discarder {
             storage: &self.copy.storage,
             ledger: &self.copy.ledger,
             proxy: proxy.as_deref(),
-            member: self.copy.member.get().copied(),
+            member_id: self.copy.member_id.get().copied(),
             unnamed_blobs: &self.copy.unnamed_blobs,
-            index,
+            log_index,
         };
         discarder.discard_all(discards).await;
     }
@@ -395,7 +398,7 @@ impl WriteTurn<'_> {
         if may_concern_records {
             self.copy.revision.bump();
         }
-        self.copy.changed.send_replace(());
+        self.copy.change_sender.send_replace(());
     }
 }
 
@@ -422,13 +425,18 @@ impl WriteTurn<'_> {
     }
 
     /// Persists a full snapshot of the ledger, and updates the cache's eviction protection to match.
-    pub(super) async fn store(&mut self, place: Option<LogPlace>) -> Result<(), KeepError> {
+    pub(super) async fn store(&mut self, position: Option<LogPlace>) -> Result<(), KeepError> {
         let snapshot = self.copy.read().snapshot().clone();
         let size = self.copy.read().stored_size();
         let has_legacy_keeps = !self.writer.legacy_names.is_empty();
         self.writer
             .store
-            .replace(run_blocking(|| snapshot.into_stream()).await?, size, place, has_legacy_keeps)
+            .replace(
+                run_blocking(|| snapshot.into_stream()).await?,
+                size,
+                position,
+                has_legacy_keeps,
+            )
             .await?;
         self.writer.is_provisional = false;
         Ok(self.protect_all().await?)
@@ -540,25 +548,26 @@ impl WriteTurn<'_> {
 async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
-    let replaying = async {
+    let replay_records = async {
         let records = StoredRecords::read(storage, record_names).await?;
         run_blocking(|| (replay(&records), records)).await
     };
-    let reading = async {
-        let mut found = FoundKeeps::default();
-        found.protection.reserve_for(&other_names);
+    let read_others = async {
+        let mut found_keeps = FoundKeeps::default();
+        found_keeps.protection.reserve_for(&other_names);
         for name in &other_names {
             if let Some(keep) = storage.read_keep(name).await? {
-                found.add(keep);
+                found_keeps.add(keep);
             }
         }
-        Ok::<_, KeepError>(found)
+        Ok::<_, KeepError>(found_keeps)
     };
-    let (replayed, found) = tokio::join!(replaying, reading);
-    let (stored, records) = replayed?;
-    let found = FoundKeeps { records, ..found? };
-    let (ledger, found) = run_blocking(|| (found.ledger_from(stored), found)).await?;
-    Ok((found, ledger.ok_or(KeepError::NewerLedger)?))
+    let (replay_result, found_keeps) = tokio::join!(replay_records, read_others);
+    let (stored_ledger, records) = replay_result?;
+    let found_keeps = FoundKeeps { records, ..found_keeps? };
+    let (ledger, found_keeps) =
+        run_blocking(|| (found_keeps.ledger_from(stored_ledger), found_keeps)).await?;
+    Ok((found_keeps, ledger.ok_or(KeepError::NewerLedger)?))
 }
 
 pub(super) fn log_write_failure(error: &impl std::fmt::Display) {

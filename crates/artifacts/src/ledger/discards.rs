@@ -20,10 +20,10 @@ pub(super) struct Discarder<'a> {
     /// The node's proxy, set once the node has routes.
     pub(super) proxy: Option<&'a Proxy>,
     /// This node's member ID. `None` during startup, and on a standalone node.
-    pub(super) member: Option<u64>,
+    pub(super) member_id: Option<u64>,
     pub(super) unnamed_blobs: &'a UnnamedBlobs,
     /// The Raft log index of the ledger change, or 0 if the change has none.
-    pub(super) index: u64,
+    pub(super) log_index: u64,
 }
 
 impl Discarder<'_> {
@@ -31,39 +31,44 @@ impl Discarder<'_> {
     pub(super) async fn discard_all(&self, discards: &BTreeSet<Discard>) {
         // Resolve removals by artifact name before deleting anything, because only the stored responses record which blobs belong to the
         // artifact.
-        let mut named = Vec::new();
+        let mut resolved_discards = Vec::new();
         for discard in discards {
             if let Discard::Named(discard) = discard
-                && self.member.is_none_or(|member| discard.members.contains(&member))
+                && self.member_id.is_none_or(|member| discard.members.contains(&member))
             {
-                named.extend(self.resolve(discard).await);
+                resolved_discards.extend(self.resolve(discard).await);
             }
         }
-        let work: Vec<_> =
-            discards.iter().chain(&named).map(|discard| self.discard(discard)).collect();
+        let work: Vec<_> = discards
+            .iter()
+            .chain(&resolved_discards)
+            .map(|discard| self.discard(discard))
+            .collect();
         stream::iter(work).for_each_concurrent(MAX_CONCURRENT_REMOVALS, |work| work).await;
     }
 
     async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
         let responses = &self.storage.responses;
-        let Some(mut covered) = covered_responses(responses, discard).await else {
+        let Some(mut matched_responses) = covered_responses(responses, discard).await else {
             responses.skip_purges(MissedPurges::Overdue).await;
             return Vec::new();
         };
-        covered.retain(|response| response.is_pointer || !self.ledger.read().uses(&response.key));
-        self.unnamed_blobs.add(covered.iter().filter_map(|response| response.blob.clone()));
+        matched_responses
+            .retain(|response| response.is_pointer || !self.ledger.read().uses(&response.key));
+        self.unnamed_blobs
+            .add(matched_responses.iter().filter_map(|response| response.blob.clone()));
         let discard = |CoveredResponse { key, is_pointer, .. }| {
             if is_pointer { Discard::Key(key.into()) } else { Discard::Stem(key.into()) }
         };
-        covered.into_iter().map(discard).collect()
+        matched_responses.into_iter().map(discard).collect()
     }
 
     async fn discard(&self, discard: &Discard) {
         match discard {
-            Discard::Folder(folder)
-                if self.ledger.read().is_touched_by(&ledger::Purge::Prefix(folder.clone())) =>
+            Discard::Folder(prefix)
+                if self.ledger.read().is_touched_by(&ledger::Purge::Prefix(prefix.clone())) =>
             {
-                self.purge_under_prefix(folder, |key| !self.ledger.read().uses(key)).await;
+                self.purge_under_prefix(prefix, |key| !self.ledger.read().uses(key)).await;
             }
             Discard::Login(revocation) => {
                 // Invalidate replica transfers that are already running, so that they cannot restore a response of the revoked login.
@@ -71,8 +76,8 @@ impl Discarder<'_> {
                 self.purge_under_prefix(&revocation.prefix, |key| revocation.covers(key)).await;
             }
             // Record the removal with the proxy, so that it rejects responses from members that have not applied the removal yet.
-            Discard::Named(named) => {
-                self.invalidate_in_flight(&[Purge::Key(named.repository.clone())]);
+            Discard::Named(named_discard) => {
+                self.invalidate_in_flight(&[Purge::Key(named_discard.repository.clone())]);
             }
             Discard::Stem(stem) => {
                 self.with_invalidation(
@@ -82,8 +87,8 @@ impl Discarder<'_> {
                 .await;
             }
             _ => {
-                for what in cache_purges(discard) {
-                    self.purge(what).await;
+                for purge in cache_purges(discard) {
+                    self.purge(purge).await;
                 }
             }
         }
@@ -92,9 +97,9 @@ impl Discarder<'_> {
     async fn purge_under_prefix(&self, prefix: &str, is_covered: impl Fn(&str) -> bool) {
         let mut walk = self.storage.disks.walk_prefix(prefix, 0).await;
         let mut keys = Vec::new();
-        while let Some(found) = walk.next().await {
+        while let Some(entry) = walk.next().await {
             // Skip responses whose header is unreadable. They cannot be served, so they need no purge.
-            let key = found.ok().map(|meta| meta.key);
+            let key = entry.ok().map(|meta| meta.key);
             keys.extend(key.filter(|key| key.starts_with(prefix) && is_covered(key)));
         }
         stream::iter(keys)
@@ -102,24 +107,24 @@ impl Discarder<'_> {
             .await;
     }
 
-    async fn purge(&self, what: Purge) {
-        self.with_invalidation(std::slice::from_ref(&what), self.storage.responses.purge(&what))
+    async fn purge(&self, purge: Purge) {
+        self.with_invalidation(std::slice::from_ref(&purge), self.storage.responses.purge(&purge))
             .await;
     }
 
-    /// Awaits `purging`, and prevents in-flight responses that match `purges` from being cached. In-flight requests are invalidated both
+    /// Awaits `purge_future`, and prevents in-flight responses that match `purges` from being cached. In-flight requests are invalidated both
     /// before and after, because a revalidation that starts during the purge could restore a purged response.
-    async fn with_invalidation(&self, purges: &[Purge], purging: impl Future<Output = ()>) {
+    async fn with_invalidation(&self, purges: &[Purge], purge_future: impl Future<Output = ()>) {
         self.invalidate_in_flight(purges);
-        purging.await;
+        purge_future.await;
         self.invalidate_in_flight(purges);
     }
 
     fn invalidate_in_flight(&self, purges: &[Purge]) {
-        for (proxy, what) in
-            self.proxy.iter().flat_map(|proxy| purges.iter().map(move |what| (proxy, what)))
+        for (proxy, purge) in
+            self.proxy.iter().flat_map(|proxy| purges.iter().map(move |purge| (proxy, purge)))
         {
-            proxy.note_purge(self.index, what);
+            proxy.note_purge(self.log_index, purge);
         }
     }
 }
@@ -144,8 +149,8 @@ pub(crate) fn cache_purges(discard: &Discard) -> Vec<Purge> {
 }
 
 /// Converts a cache purge into a ledger purge. Returns `None` if the purge cannot match any origin response.
-pub(crate) fn ledger_purge(what: &Purge) -> Option<ledger::Purge> {
-    may_cover_responses(what).then(|| match what {
+pub(crate) fn ledger_purge(purge: &Purge) -> Option<ledger::Purge> {
+    may_cover_responses(purge).then(|| match purge {
         Purge::Key(key) => ledger::Purge::Key(key.as_str().into()),
         Purge::Prefix(prefix) => ledger::Purge::Prefix(prefix.as_str().into()),
         Purge::Tag(tag) => ledger::Purge::Tag(tag.as_str().into()),

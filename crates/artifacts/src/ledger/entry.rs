@@ -47,76 +47,78 @@ pub(super) enum EntryError {
     Json(String),
 }
 
-pub(super) fn encode_founding(number: u64) -> Bytes {
-    encode(KIND_FOUNDING, number, 0, &[])
+pub(super) fn encode_founding(attempt_id: u64) -> Bytes {
+    encode(KIND_FOUNDING, attempt_id, 0, &[])
 }
 
-/// Splits the change `json` into log entries that share the ID `number`. Returns the leading fragments, which may be committed in any
+/// Splits the change `json` into log entries that share the ID `change_id`. Returns the leading fragments, which may be committed in any
 /// order, and the final entry, which must be committed last.
-pub(super) fn encode_change(number: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
-    let (staged, last) = json.split_at(json.len().saturating_sub(PART_BYTES));
-    let parts = staged
+pub(super) fn encode_change(change_id: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
+    let (leading_bytes, final_bytes) = json.split_at(json.len().saturating_sub(PART_BYTES));
+    let parts = leading_bytes
         .chunks(PART_BYTES)
         .enumerate()
-        .map(|(at, part)| encode(KIND_PART, number, at * PART_BYTES, part));
-    (parts.collect(), encode(KIND_COMMIT, number, staged.len(), last))
+        .map(|(index, part)| encode(KIND_PART, change_id, index * PART_BYTES, part));
+    (parts.collect(), encode(KIND_COMMIT, change_id, leading_bytes.len(), final_bytes))
 }
 
-fn encode(kind: u8, number: u64, offset: usize, bytes: &[u8]) -> Bytes {
-    [&[kind][..], &number.to_le_bytes(), &(offset as u64).to_le_bytes(), bytes].concat().into()
+fn encode(kind: u8, id: u64, offset: usize, bytes: &[u8]) -> Bytes {
+    [&[kind][..], &id.to_le_bytes(), &(offset as u64).to_le_bytes(), bytes].concat().into()
 }
 
 /// Decodes Raft log entries in order, and reassembles changes that span several entries.
 #[derive(Debug, Default)]
 pub(super) struct EntryReader {
     /// The partly received changes, the oldest first, as `(change ID, fragments by byte offset)`.
-    staged: Vec<(u64, BTreeMap<u64, Vec<u8>>)>,
+    staged_changes: Vec<(u64, BTreeMap<u64, Vec<u8>>)>,
     staged_bytes: usize,
 }
 
 impl EntryReader {
     /// Decodes the next log entry. Returns `None` if the entry is only a fragment of a change, which is buffered.
     pub(super) fn read(&mut self, mut bytes: &[u8]) -> Option<LogEntry> {
-        let (Ok(kind), Ok(number), Ok(offset)) =
+        let (Ok(kind), Ok(id), Ok(offset)) =
             (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())
         else {
             return Some(LogEntry::Unreadable(EntryError::Truncated));
         };
         Some(match kind {
-            KIND_FOUNDING => LogEntry::Founding(number),
+            KIND_FOUNDING => LogEntry::Founding(id),
             KIND_PART => {
-                self.stage(number, offset, bytes);
+                self.stage(id, offset, bytes);
                 return None;
             }
             KIND_COMMIT => self
-                .complete(number, offset, bytes)
-                .map_or_else(LogEntry::Unreadable, |change| LogEntry::Change(number, change)),
+                .complete(id, offset, bytes)
+                .map_or_else(LogEntry::Unreadable, |change| LogEntry::Change(id, change)),
             _ => LogEntry::Unreadable(EntryError::UnknownKind(kind)),
         })
     }
 
-    fn stage(&mut self, number: u64, offset: u64, part: &[u8]) {
-        let at = self.staged_index(number).unwrap_or_else(|| {
-            self.staged.push((number, BTreeMap::new()));
-            self.staged.len() - 1
+    fn stage(&mut self, change_id: u64, offset: u64, part: &[u8]) {
+        let index = self.staged_index(change_id).unwrap_or_else(|| {
+            self.staged_changes.push((change_id, BTreeMap::new()));
+            self.staged_changes.len() - 1
         });
-        let replaced = self.staged[at].1.insert(offset, part.to_vec());
+        let replaced = self.staged_changes[index].1.insert(offset, part.to_vec());
         self.staged_bytes = self.staged_bytes + part.len() - replaced.map_or(0, |part| part.len());
-        while self.staged.len() > MAX_STAGED_CHANGES || self.staged_bytes > MAX_STAGED_BYTES {
+        while self.staged_changes.len() > MAX_STAGED_CHANGES || self.staged_bytes > MAX_STAGED_BYTES
+        {
             self.take_staged(0);
         }
     }
 
     fn complete(
         &mut self,
-        number: u64,
+        change_id: u64,
         offset: u64,
-        last: &[u8],
+        final_part: &[u8],
     ) -> Result<Box<Change>, EntryError> {
-        let parts = self.staged_index(number).map(|at| self.take_staged(at)).unwrap_or_default();
+        let parts =
+            self.staged_index(change_id).map(|index| self.take_staged(index)).unwrap_or_default();
         let mut json = Vec::new();
         for (offset, part) in
-            parts.iter().map(|(offset, part)| (*offset, &part[..])).chain([(offset, last)])
+            parts.iter().map(|(offset, part)| (*offset, &part[..])).chain([(offset, final_part)])
         {
             if offset != json.len() as u64 {
                 return Err(EntryError::MissingPart);
@@ -126,12 +128,12 @@ impl EntryReader {
         serde_json::from_slice(&json).map_err(|error| EntryError::Json(error.to_string()))
     }
 
-    fn staged_index(&self, number: u64) -> Option<usize> {
-        self.staged.iter().position(|(other, _)| *other == number)
+    fn staged_index(&self, change_id: u64) -> Option<usize> {
+        self.staged_changes.iter().position(|(id, _)| *id == change_id)
     }
 
-    fn take_staged(&mut self, at: usize) -> BTreeMap<u64, Vec<u8>> {
-        let (_, parts) = self.staged.remove(at);
+    fn take_staged(&mut self, index: usize) -> BTreeMap<u64, Vec<u8>> {
+        let (_, parts) = self.staged_changes.remove(index);
         self.staged_bytes -= parts.values().map(Vec::len).sum::<usize>();
         parts
     }
@@ -179,7 +181,7 @@ mod tests {
             for (kind, number, offset, bytes) in entries {
                 reader.read(&bytes);
                 reader.read(&encode([KIND_PART, KIND_PART, KIND_COMMIT, 0][kind], number, offset, &bytes));
-                prop_assert!(reader.staged.len() <= MAX_STAGED_CHANGES);
+                prop_assert!(reader.staged_changes.len() <= MAX_STAGED_CHANGES);
             }
         }
     }

@@ -42,30 +42,30 @@ pub(super) struct LogFollower {
     revision: ChangeCounter,
     /// Whether the ledger was unexpectedly missing from the cache at startup, although this member used to keep files. Going on with an
     /// empty ledger would put those files at risk.
-    is_at_stake: AtomicBool,
+    is_ledger_missing: AtomicBool,
     /// The follower's mutable state. Lock order: acquire this mutex before the ledger's write lock ([`WriteTurn`]).
     pub(super) state: tokio::sync::Mutex<FollowerState>,
     /// The eviction protection records that an older release wrote to the Raft log, in the format that predates the ledger. The mutex also
     /// ensures that only one attempt to catch up runs at a time.
-    pub(super) legacy: tokio::sync::Mutex<LegacyRecords>,
+    pub(super) legacy_records: tokio::sync::Mutex<LegacyRecords>,
     /// The last logged error from catching up, so that the same error is not logged repeatedly.
     pub(super) last_failure: Mutex<Option<String>>,
     /// The channels on which local commands wait for the outcome of their changes, by change ID.
-    waiting: Mutex<HashMap<u64, oneshot::Sender<ChangeOutcome>>>,
+    waiters: Mutex<HashMap<u64, oneshot::Sender<ChangeOutcome>>>,
 }
 
 #[derive(Debug)]
 pub(super) struct FollowerState {
-    file: AgeFile,
+    age_file: AgeFile,
     /// The latest known log position of the cluster's ledger. While this member is out of date, that is the position of the last change it
     /// missed.
     pub(super) age: CopyAge,
-    entries: EntryReader,
+    entry_reader: EntryReader,
     /// The log index that a ledger downloaded from a peer must have reached for this member to catch up. The changes after this index are
-    /// buffered in `skipped`, and can be replayed.
-    pub(super) gap: u64,
-    /// The buffered changes after the index `gap`, as `(log index, change ID, change)`.
-    skipped: Vec<(u64, u64, Box<Change>)>,
+    /// buffered in `buffered_changes`, and can be replayed.
+    pub(super) required_index: u64,
+    /// The buffered changes after the index `required_index`, as `(log index, change ID, change)`.
+    buffered_changes: Vec<(u64, u64, Box<Change>)>,
     /// This member's last attempt to make its own copy the cluster's ledger.
     pub(super) founding: Option<FoundingAttempt>,
     /// The ledger that this node had before it joined, saved so that it can be merged into the cluster's ledger. Only set while the node
@@ -76,7 +76,7 @@ pub(super) struct FollowerState {
 /// An attempt to make this member's copy the cluster's ledger.
 #[derive(Debug)]
 pub(super) struct FoundingAttempt {
-    pub(super) number: u64,
+    pub(super) id: u64,
     /// The eviction protection records, in an older release's format, from which the proposed ledger was built. If a purge changes these
     /// records in the meantime, the attempt is void.
     pub(super) records: Vec<RecordEntry>,
@@ -85,8 +85,8 @@ pub(super) struct FoundingAttempt {
 /// A handle that receives the outcome of a proposed change once this member has applied it.
 pub(super) struct AwaitedChange<'a> {
     follower: &'a LogFollower,
-    number: u64,
-    outcome: oneshot::Receiver<ChangeOutcome>,
+    change_id: u64,
+    receiver: oneshot::Receiver<ChangeOutcome>,
 }
 
 impl LogFollower {
@@ -98,22 +98,22 @@ impl LogFollower {
         folder: &MemberFolder,
         legacy: LegacyNotes,
     ) -> Self {
-        let file = AgeFile::new(&folder.path);
-        let known = file.read().await;
-        let mut age = known.unwrap_or_else(CopyAge::unknown);
-        let stored = copy
-            .write_turn()
-            .await
-            .stored_log_position()
-            .filter(|place| place.folder == age.place.folder && place.index >= age.place.index);
-        let standing = match known {
+        let age_file = AgeFile::new(&folder.path);
+        let saved_age = age_file.read().await;
+        let mut age = saved_age.unwrap_or_else(CopyAge::unknown);
+        let stored_position = copy.write_turn().await.stored_log_position().filter(|position| {
+            position.folder == age.place.folder && position.index >= age.place.index
+        });
+        let standing = match saved_age {
             None => Standing::Unswitched,
-            Some(_) if stored.is_some() || age.is_blank && source == LedgerSource::Nothing => {
+            Some(_)
+                if stored_position.is_some() || age.is_blank && source == LedgerSource::Nothing =>
+            {
                 Standing::Current
             }
             Some(_) => Standing::Behind,
         };
-        age.place = stored.unwrap_or(age.place);
+        age.place = stored_position.unwrap_or(age.place);
         age.is_blank &= source == LedgerSource::Nothing;
         if standing == Standing::Behind {
             tracing::warn!(
@@ -122,29 +122,29 @@ impl LogFollower {
             copy.storage.responses.skip_purges(MissedPurges::OtherCache).await;
         }
         let state = FollowerState {
-            file,
+            age_file,
             age,
-            entries: EntryReader::default(),
-            gap: age.place.index,
-            skipped: Vec::new(),
+            entry_reader: EntryReader::default(),
+            required_index: age.place.index,
+            buffered_changes: Vec::new(),
             founding: None,
             // If a joining node has rebuilt its ledger after damage, save that ledger for the merge, because no other member knows which
             // files it kept.
-            own_ledger: (source == LedgerSource::Salvage && known.is_none())
+            own_ledger: (source == LedgerSource::Salvage && saved_age.is_none())
                 .then(|| copy.read().clone()),
         };
         Self {
             standing: watch::Sender::new(standing),
             is_behind: (standing == Standing::Behind).into(),
             revision: copy.revision.clone(),
-            is_at_stake: (age.has_holds
+            is_ledger_missing: (age.has_holds
                 && source == LedgerSource::Nothing
                 && !folder.is_cache_given_up)
                 .into(),
             state: state.into(),
-            legacy: LegacyRecords::new(legacy).into(),
+            legacy_records: LegacyRecords::new(legacy).into(),
             last_failure: Mutex::default(),
-            waiting: Mutex::default(),
+            waiters: Mutex::default(),
         }
     }
 
@@ -160,13 +160,13 @@ impl LogFollower {
     /// Whether the ledger is missing from the cache, although this member used to protect files from eviction. The disk with the ledger may
     /// just be unmounted, so the cluster must not adopt this member's empty ledger.
     pub(super) fn is_ledger_missing(&self) -> bool {
-        self.is_at_stake.load(Ordering::Acquire)
+        self.is_ledger_missing.load(Ordering::Acquire)
     }
 
-    pub(super) fn await_change(&self, number: u64) -> AwaitedChange<'_> {
-        let (sender, outcome) = oneshot::channel();
-        self.waiting.lock().insert(number, sender);
-        AwaitedChange { follower: self, number, outcome }
+    pub(super) fn await_change(&self, change_id: u64) -> AwaitedChange<'_> {
+        let (sender, receiver) = oneshot::channel();
+        self.waiters.lock().insert(change_id, sender);
+        AwaitedChange { follower: self, change_id, receiver }
     }
 
     /// Applies a Raft log entry to this member's copy of the ledger. Returns `true` if the caller must handle a missed purge: the entry
@@ -179,56 +179,57 @@ impl LogFollower {
         bytes: &[u8],
     ) -> bool {
         let mut state = self.state.lock().await;
-        let Some(entry) = state.entries.read(bytes) else { return false };
+        let Some(entry) = state.entry_reader.read(bytes) else { return false };
         let is_current = self.standing() == Standing::Current;
         if is_current && index <= state.age.place.index {
             return false;
         }
-        let is_this = |founding: &FoundingAttempt, number| {
-            founding.number == number
+        let is_own_attempt = |founding: &FoundingAttempt, id| {
+            founding.id == id
                 && cluster.is_some_and(|cluster| cluster.records() == founding.records)
         };
         match entry {
-            LogEntry::Change(number, change) if is_current => {
+            LogEntry::Change(id, change) if is_current => {
                 self.apply_change(
                     &mut state,
                     &mut copy.write_turn().await,
                     copy,
-                    (index, number, change),
+                    (index, id, change),
                 )
                 .await;
                 false
             }
-            LogEntry::Change(number, change) => {
+            LogEntry::Change(id, change) => {
                 let removes_responses = change.action.removes_responses();
-                if state.skipped.len() < MAX_BUFFERED_CHANGES {
-                    state.skipped.push((index, number, change));
+                if state.buffered_changes.len() < MAX_BUFFERED_CHANGES {
+                    state.buffered_changes.push((index, id, change));
                 } else {
                     state.widen_gap(index);
                 }
                 self.fall_behind(&mut state, index, Standing::Behind).await;
                 removes_responses
             }
-            LogEntry::Founding(number)
-                if state.founding.as_ref().is_some_and(|founding| is_this(founding, number)) =>
+            LogEntry::Founding(id)
+                if state.founding.as_ref().is_some_and(|founding| is_own_attempt(founding, id)) =>
             {
-                let mut turn = copy.write_turn().await;
+                let mut write_guard = copy.write_turn().await;
                 if copy.read().number() > 0 {
-                    turn.fork_with_id(LedgerId(number))
+                    write_guard
+                        .fork_with_id(LedgerId(id))
                         .await
                         .unwrap_or_else(|error| log_write_failure(&error));
                 }
                 state.widen_gap(index);
-                self.become_current(&mut state, &mut turn, copy, index).await;
+                self.become_current(&mut state, &mut write_guard, copy, index).await;
                 false
             }
             LogEntry::Founding(_) => {
                 state.widen_gap(index);
                 // Another member's copy has become the cluster's ledger. This member is now behind, unless its own copy is provisional,
                 // which means that it was built from the same legacy keeps.
-                let is_alike =
+                let has_same_source =
                     self.standing() != Standing::Behind && copy.write_turn().await.is_provisional();
-                let standing = if is_alike { Standing::Switching } else { Standing::Behind };
+                let standing = if has_same_source { Standing::Switching } else { Standing::Behind };
                 self.fall_behind(&mut state, index, standing).await;
                 false
             }
@@ -254,27 +255,29 @@ impl LogFollower {
     pub(super) async fn become_current(
         &self,
         state: &mut FollowerState,
-        turn: &mut WriteTurn<'_>,
+        write_guard: &mut WriteTurn<'_>,
         copy: &LedgerCopy,
         index: u64,
     ) {
         state.age.place.index = index;
         state.own_ledger = None;
-        self.is_at_stake.store(false, Ordering::Release);
+        self.is_ledger_missing.store(false, Ordering::Release);
         // A ledger that has never changed need not be persisted, unless the cache holds older keeps that it must replace.
         state.age.is_blank =
             copy.read().number() == 0 && copy.storage.disks.keep_names().is_empty();
         if !state.age.is_blank {
-            turn.store(Some(state.age.place))
+            write_guard
+                .store(Some(state.age.place))
                 .await
                 .unwrap_or_else(|error| log_write_failure(&error));
         }
         state.age.has_holds = copy.protects_any();
-        state.file.write(state.age).await;
-        for skipped in
-            std::mem::take(&mut state.skipped).into_iter().filter(|(later, ..)| *later > index)
+        state.age_file.write(state.age).await;
+        for buffered_change in std::mem::take(&mut state.buffered_changes)
+            .into_iter()
+            .filter(|(change_index, ..)| *change_index > index)
         {
-            self.apply_change(state, turn, copy, skipped).await;
+            self.apply_change(state, write_guard, copy, buffered_change).await;
         }
         self.set_standing(Standing::Current);
     }
@@ -282,26 +285,26 @@ impl LogFollower {
     /// Records that the cluster has no ledger yet ([`Standing::Unswitched`]), and deletes the saved log position. Used when a member
     /// wrongly assumed that it had missed ledger changes.
     pub(super) async fn become_unswitched(&self, state: &FollowerState) {
-        state.file.remove().await;
+        state.age_file.remove().await;
         self.set_standing(Standing::Unswitched);
     }
 
     async fn apply_change(
         &self,
         state: &mut FollowerState,
-        turn: &mut WriteTurn<'_>,
+        write_guard: &mut WriteTurn<'_>,
         copy: &LedgerCopy,
-        (index, number, change): (u64, u64, Box<Change>),
+        (index, change_id, change): (u64, u64, Box<Change>),
     ) {
         let place = LogPlace { index, ..state.age.place };
-        let outcome = turn.apply_from_log(*change, LedgerId(number), place).await;
+        let outcome = write_guard.apply_from_log(*change, LedgerId(change_id), place).await;
         if outcome.is_ok() {
             state.age = CopyAge { place, is_blank: false, has_holds: copy.protects_any() };
-            state.file.write(state.age).await;
+            state.age_file.write(state.age).await;
         }
-        if let Some(command) = self.waiting.lock().remove(&number) {
-            drop(command.send(outcome.and_then(|effects| {
-                turn.is_stored().then_some(effects).ok_or(WRITE_FAILED_ERROR)
+        if let Some(waiter) = self.waiters.lock().remove(&change_id) {
+            drop(waiter.send(outcome.and_then(|effects| {
+                write_guard.is_stored().then_some(effects).ok_or(WRITE_FAILED_ERROR)
             })));
         }
     }
@@ -318,7 +321,7 @@ impl LogFollower {
         self.set_standing(standing);
         state.age.place.index = state.age.place.index.max(index);
         state.age.is_blank = false;
-        state.file.write(state.age).await;
+        state.age_file.write(state.age).await;
     }
 }
 
@@ -327,30 +330,30 @@ impl FollowerState {
     /// current ledger is only a temporary substitute, returns the ledger that the node had before it joined, or `None` if it had none.
     pub(super) fn content_to_merge(
         &self,
-        turn: &WriteTurn<'_>,
+        write_guard: &WriteTurn<'_>,
         copy: &LedgerCopy,
     ) -> Option<Content> {
-        if turn.is_provisional() {
+        if write_guard.is_provisional() {
             return self.own_ledger.as_ref().map(|ledger| ledger.content().clone());
         }
         Some(copy.read().content().clone())
     }
 
     fn widen_gap(&mut self, index: u64) {
-        self.gap = self.gap.max(index);
-        self.skipped.clear();
+        self.required_index = self.required_index.max(index);
+        self.buffered_changes.clear();
     }
 }
 
 impl AwaitedChange<'_> {
     /// Returns the result of the proposed change without waiting, or `None` if this member has not applied the change.
     pub(super) fn outcome(mut self) -> Option<ChangeOutcome> {
-        self.outcome.try_recv().ok()
+        self.receiver.try_recv().ok()
     }
 }
 
 impl Drop for AwaitedChange<'_> {
     fn drop(&mut self) {
-        self.follower.waiting.lock().remove(&self.number);
+        self.follower.waiters.lock().remove(&self.change_id);
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct FoundLedger {
     pub(super) ledger: Ledger,
     pub(super) source: LedgerSource,
     /// The response deletions that a crash may have interrupted, and that must be repeated.
-    pub(super) unfinished: BTreeSet<Discard>,
+    pub(super) pending_discards: BTreeSet<Discard>,
 }
 
 /// How the ledger was obtained at startup.
@@ -67,11 +67,11 @@ impl FoundKeeps {
         self.ledger_from(replay(&self.records))
     }
 
-    /// Builds the startup ledger from `stored`, the result of [`replay`]. Salvages a damaged ledger and migrates legacy keeps. Returns
+    /// Builds the startup ledger from `replay_result`, the result of [`replay`]. Salvages a damaged ledger and migrates legacy keeps. Returns
     /// `None` if a newer release wrote the ledger.
-    pub(super) fn ledger_from(&self, stored: Replayed) -> Option<FoundLedger> {
-        let (mut ledger, mut source, unfinished) = match stored {
-            Ok(Some((ledger, unfinished))) => (ledger, LedgerSource::Store, unfinished),
+    pub(super) fn ledger_from(&self, replay_result: Replayed) -> Option<FoundLedger> {
+        let (mut ledger, mut source, pending_discards) = match replay_result {
+            Ok(Some((ledger, pending_discards))) => (ledger, LedgerSource::Store, pending_discards),
             Ok(None)
                 if self.protection.is_empty()
                     || self.records.is_provisional()
@@ -92,7 +92,7 @@ impl FoundKeeps {
                 LedgerSource::OwnKeeps
             };
         }
-        Some(FoundLedger { ledger, source, unfinished })
+        Some(FoundLedger { ledger, source, pending_discards })
     }
 
     fn salvage(&self) -> Ledger {
@@ -101,11 +101,11 @@ impl FoundKeeps {
             bytes: claim.bytes(),
             ..File::default()
         };
-        let own_names = self
+        let own_names_marker = self
             .records
             .may_have_had_own_names()
             .then(|| File { key: LOST_OWN_NAMES.into(), ..File::default() });
-        let files = self.protection.claims().map(file).chain(own_names).collect();
+        let files = self.protection.claims().map(file).chain(own_names_marker).collect();
         let hold = NewHold {
             owner: Owner::Unknown,
             name: DAMAGED_LEDGER.into(),

@@ -11,20 +11,22 @@ const MAX_LOGGED_NAMES: usize = 10;
 
 /// Whether a purge may remove responses of a mirror, and so belongs in the history. Purges on plain proxy routes are not worth a ledger
 /// write.
-pub(crate) fn may_concern_mirror(what: &straightway_cache::Purge, routes: &Routes) -> bool {
+pub(crate) fn may_concern_mirror(purge: &straightway_cache::Purge, routes: &Routes) -> bool {
     if !routes.has_mirror() {
         return false;
     }
-    let Some(Purge::Key(text) | Purge::Prefix(text)) = ledger_purge(what) else { return true };
+    let Some(Purge::Key(key_or_prefix) | Purge::Prefix(key_or_prefix)) = ledger_purge(purge) else {
+        return true;
+    };
     let mirrors = routes.iter().filter(|route| route.preset().is_some());
-    let owner = KeyOwners::new(routes).of(&ResponseKey::parse(&text));
+    let owner = KeyOwners::new(routes).of(&ResponseKey::parse(&key_or_prefix));
     owner.is_none_or(|owner| owner.route.preset().is_some())
-        || mirrors.filter_map(|route| route.root()).any(|root| root.starts_with(&*text))
+        || mirrors.filter_map(|route| route.root()).any(|root| root.starts_with(&*key_or_prefix))
 }
 
 /// Builds the history note for a purge, with secrets in its URL redacted.
-pub(crate) fn purge_note(what: &straightway_cache::Purge) -> Note {
-    let purge = ledger_purge(what).map(|purge| match purge {
+pub(crate) fn purge_note(cache_purge: &straightway_cache::Purge) -> Note {
+    let purge = ledger_purge(cache_purge).map(|purge| match purge {
         Purge::Key(key) => Purge::Key(without_secrets(&key)),
         Purge::Prefix(prefix) => Purge::Prefix(without_secrets(&prefix)),
         tag @ Purge::Tag(_) => tag,

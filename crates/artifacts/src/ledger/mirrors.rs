@@ -19,20 +19,20 @@ pub(crate) fn address_of(route: &Route) -> Address {
 /// Returns, for each route, the key prefix and paths under which the ledger records its files. The entry is `None` for a route that is not
 /// a mirror.
 pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
-    let mut all = vec![None; routes.len()];
+    let mut keys_by_route = vec![None; routes.len()];
     for kind in PRESETS {
-        let of_kind = routes.iter().enumerate().filter(|(_, route)| route.preset() == Some(kind));
-        let (places, ends): (Vec<_>, Vec<_>) =
-            of_kind.map(|(place, route)| (place, ends_of(route))).unzip();
-        for (place, keys) in places.into_iter().zip(ledger.route_keys(kind.about().name, &ends)) {
-            all[place] = Some(MirrorKeys {
+        let mirrors = routes.iter().enumerate().filter(|(_, route)| route.preset() == Some(kind));
+        let (indices, ends): (Vec<_>, Vec<_>) =
+            mirrors.map(|(index, route)| (index, ends_of(route))).unzip();
+        for (index, keys) in indices.into_iter().zip(ledger.route_keys(kind.about().name, &ends)) {
+            keys_by_route[index] = Some(MirrorKeys {
                 root: keys.root.to_string(),
                 path: keys.path.to_string(),
                 former_paths: keys.former_paths.iter().map(ToString::to_string).collect(),
             });
         }
     }
-    all
+    keys_by_route
 }
 
 /// Returns the commands that update each mirror's route path and origin in the ledger. Both must be up to date: if the configuration later
@@ -44,10 +44,12 @@ pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> 
             addresses.entry(mirror).or_default().insert(address_of(route));
         }
     }
-    addresses.retain(|mirror, present| !ledger.addresses(mirror).eq(&*present));
+    addresses.retain(|mirror, current_addresses| !ledger.addresses(mirror).eq(&*current_addresses));
     addresses
         .into_iter()
-        .map(|(mirror, present)| Command::SetAddresses(mirror, present.into_iter().collect()))
+        .map(|(mirror, current_addresses)| {
+            Command::SetAddresses(mirror, current_addresses.into_iter().collect())
+        })
         .collect()
 }
 
@@ -59,17 +61,17 @@ pub(crate) fn has_own_names_of(
     route: &Route,
     routes: &Routes,
 ) -> bool {
-    let leads_to_it = |route: &Route| mirror_of(route).as_ref() == Some(mirror);
+    let serves_mirror = |route: &Route| mirror_of(route).as_ref() == Some(mirror);
     let path = ends_of(route).path;
-    leads_to_it(route)
+    serves_mirror(route)
         || ledger.addresses(mirror).any(|address| {
             [&address.ends.path]
                 .into_iter()
                 .chain(&address.key_path)
                 .chain(&address.former_paths)
-                .any(|known| *known == path)
+                .any(|mirror_path| *mirror_path == path)
         })
-        || !routes.iter().any(|route| leads_to_it(route))
+        || !routes.iter().any(|route| serves_mirror(route))
 }
 
 fn ends_of(route: &Route) -> RouteEnds {

@@ -27,13 +27,13 @@ pub(super) struct EvictionProtection {
     segments: BTreeMap<u32, BTreeSet<Text>>,
     /// The stems (key prefixes) that are protected from eviction. Uses a fast hasher, because startup hashes each stem twice.
     stems: HashMap<Text, ProtectedStem, RandomState>,
-    with_room: BTreeSet<u32>,
+    open_segments: BTreeSet<u32>,
     /// The list of protected keys is stored in numbered segments. These are the segments that have changed since they were last written to
     /// the cache.
-    unwritten: BTreeSet<u32>,
+    dirty_segments: BTreeSet<u32>,
     /// The bitmask of the disks that were in use at the last write. If a disk joins or leaves, the whole list of protected keys is
     /// rewritten, so that the cache redistributes the space reserved for them.
-    arrangement: u64,
+    disk_mask: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -47,9 +47,9 @@ impl Default for EvictionProtection {
         Self {
             segments: BTreeMap::new(),
             stems: HashMap::default(),
-            with_room: BTreeSet::new(),
-            unwritten: BTreeSet::new(),
-            arrangement: ONE_DISK,
+            open_segments: BTreeSet::new(),
+            dirty_segments: BTreeSet::new(),
+            disk_mask: ONE_DISK,
         }
     }
 }
@@ -58,14 +58,15 @@ impl EvictionProtection {
     /// Preallocates the hash table of protected keys, to avoid rehashing while they are loaded. Estimates the size from `names`, the names
     /// of the durable cache entries to load.
     pub(super) fn reserve_for(&mut self, names: &[String]) {
-        let segments = names.iter().filter(|name| name.starts_with(PREFIX)).count();
-        self.stems.reserve(segments * STEMS_PER_SEGMENT);
+        let segment_count = names.iter().filter(|name| name.starts_with(PREFIX)).count();
+        self.stems.reserve(segment_count * STEMS_PER_SEGMENT);
     }
 
     /// Loads the protected keys from `keep`, a durable cache entry, and returns `None`. If the entry is not part of the list of protected
     /// keys, returns it unchanged.
     pub(super) fn try_consume(&mut self, keep: Keep) -> Option<Keep> {
-        let Some(number) = keep.name.strip_prefix(PREFIX).and_then(|number| number.parse().ok())
+        let Some(segment_id) =
+            keep.name.strip_prefix(PREFIX).and_then(|segment_id| segment_id.parse().ok())
         else {
             return Some(keep);
         };
@@ -76,15 +77,15 @@ impl EvictionProtection {
                 None => (Text::from(&**stem), StemClaim::Here(*bytes)),
             };
             // A crash may have left the same key in two segments. Use the first occurrence, and rewrite this segment without the duplicate.
-            if let Entry::Vacant(place) = self.stems.entry(stem.clone()) {
-                place.insert(ProtectedStem { segment: number, claim });
+            if let Entry::Vacant(entry) = self.stems.entry(stem.clone()) {
+                entry.insert(ProtectedStem { segment: segment_id, claim });
                 segment.push(stem);
             } else {
-                self.unwritten.insert(number);
+                self.dirty_segments.insert(segment_id);
             }
         }
-        self.with_room.extend((segment.len() < STEMS_PER_SEGMENT).then_some(number));
-        self.segments.insert(number, segment.into_iter().collect());
+        self.open_segments.extend((segment.len() < STEMS_PER_SEGMENT).then_some(segment_id));
+        self.segments.insert(segment_id, segment.into_iter().collect());
         None
     }
 
@@ -93,38 +94,37 @@ impl EvictionProtection {
     }
 
     pub(super) fn claims(&self) -> impl Iterator<Item = (&Text, StemClaim)> {
-        self.stems.iter().map(|(stem, protected)| (stem, protected.claim))
+        self.stems.iter().map(|(stem, entry)| (stem, entry.claim))
     }
 
     /// Sets the protection and reserved space for the key prefix `stem`. `None` makes it evictable. Takes effect in the cache at the next
     /// [`Self::write`].
     pub(super) fn set(&mut self, stem: &Text, claim: Option<StemClaim>) {
-        let earlier = self.stems.get(stem);
-        if earlier.map(|earlier| earlier.claim) == claim {
+        let existing = self.stems.get(stem);
+        if existing.map(|existing| existing.claim) == claim {
             return;
         }
-        let number =
-            match earlier {
-                Some(earlier) => earlier.segment,
-                None => self.with_room.first().copied().unwrap_or_else(|| {
-                    self.segments.last_key_value().map_or(0, |(last, _)| last + 1)
-                }),
-            };
-        let segment = self.segments.entry(number).or_default();
+        let segment_id = match existing {
+            Some(existing) => existing.segment,
+            None => self.open_segments.first().copied().unwrap_or_else(|| {
+                self.segments.last_key_value().map_or(0, |(last_id, _)| last_id + 1)
+            }),
+        };
+        let segment = self.segments.entry(segment_id).or_default();
 
         if let Some(claim) = claim {
             segment.insert(stem.clone());
-            self.stems.insert(stem.clone(), ProtectedStem { segment: number, claim });
+            self.stems.insert(stem.clone(), ProtectedStem { segment: segment_id, claim });
         } else {
             segment.remove(stem);
             self.stems.remove(stem);
         }
         if segment.len() < STEMS_PER_SEGMENT {
-            self.with_room.insert(number);
+            self.open_segments.insert(segment_id);
         } else {
-            self.with_room.remove(&number);
+            self.open_segments.remove(&segment_id);
         }
-        self.unwritten.insert(number);
+        self.dirty_segments.insert(segment_id);
     }
 
     /// Replaces the protected key prefixes with those that `claims` yields, which must be distinct.
@@ -138,10 +138,10 @@ impl EvictionProtection {
             count += 1;
         }
         if self.stems.len() > count {
-            let wanted: HashSet<_, RandomState> = claims().map(|(stem, _)| stem).collect();
-            let surplus: Vec<_> =
-                self.stems.keys().filter(|stem| !wanted.contains(*stem)).cloned().collect();
-            for stem in surplus {
+            let claimed_stems: HashSet<_, RandomState> = claims().map(|(stem, _)| stem).collect();
+            let surplus_stems: Vec<_> =
+                self.stems.keys().filter(|stem| !claimed_stems.contains(*stem)).cloned().collect();
+            for stem in surplus_stems {
                 self.set(&stem, None);
             }
         }
@@ -150,26 +150,27 @@ impl EvictionProtection {
     /// Marks the entry for the protected key prefix `stem` as dirty, so that it is written to the cache again. That write makes the cache
     /// redistribute the reserved space according to what each disk now stores.
     pub(super) fn mark_for_rewrite(&mut self, stem: &Text) {
-        self.unwritten.extend(self.stems.get(stem).map(|protected| protected.segment));
+        self.dirty_segments.extend(self.stems.get(stem).map(|entry| entry.segment));
     }
 
     /// Writes the modified segments of the protected key set to the cache. The next call retries any that fail.
     pub(super) async fn write(&mut self, storage: &KeepStorage) -> Result<(), CacheError> {
-        let arrangement = storage.disks.arrangement();
-        if std::mem::replace(&mut self.arrangement, arrangement) != arrangement {
-            self.unwritten.extend(self.segments.keys());
+        let disk_mask = storage.disks.arrangement();
+        if std::mem::replace(&mut self.disk_mask, disk_mask) != disk_mask {
+            self.dirty_segments.extend(self.segments.keys());
         }
         let mut outcome = Ok(());
-        for number in self.unwritten.clone() {
-            let name = format!("{PREFIX}{number}");
-            let written = match self.segments.get(&number).filter(|segment| !segment.is_empty()) {
-                Some(segment) => storage.amend(self.keep_of(name, segment)).await,
-                None => storage.release(&name).await.map(drop),
-            };
-            match written {
-                Ok(()) => drop(self.unwritten.remove(&number)),
+        for segment_id in self.dirty_segments.clone() {
+            let name = format!("{PREFIX}{segment_id}");
+            let write_result =
+                match self.segments.get(&segment_id).filter(|segment| !segment.is_empty()) {
+                    Some(segment) => storage.amend(self.keep_of(name, segment)).await,
+                    None => storage.release(&name).await.map(drop),
+                };
+            match write_result {
+                Ok(()) => drop(self.dirty_segments.remove(&segment_id)),
                 // This segment exceeds the cache's limit for kept data. Write the remaining segments anyway, because they may release keys.
-                Err(CacheError::KeepOverLimit { .. }) => outcome = written,
+                Err(CacheError::KeepOverLimit { .. }) => outcome = write_result,
                 Err(error) => return Err(error),
             }
         }
@@ -177,7 +178,7 @@ impl EvictionProtection {
     }
 
     fn keep_of(&self, name: String, segment: &BTreeSet<Text>) -> Keep {
-        let stem_of = |(stem, protected): (&Text, &ProtectedStem)| match protected.claim {
+        let stem_of = |(stem, entry): (&Text, &ProtectedStem)| match entry.claim {
             StemClaim::Here(bytes) => KeepStem { stem: stem.to_string(), bytes },
             StemClaim::Elsewhere => KeepStem { stem: format!("{KEPT_ELSEWHERE}{stem}"), bytes: 0 },
         };

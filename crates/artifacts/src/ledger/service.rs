@@ -59,11 +59,11 @@ pub struct SiteLedger {
     follower: Option<LogFollower>,
     /// The link to the cluster, set once the node has joined.
     cluster: OnceLock<Arc<dyn ClusterLink>>,
-    majority: MajorityWatch,
+    majority_watch: MajorityWatch,
     /// Whether `--serve-without-majority` is set, which lets a partitioned member serve its kept files.
     may_serve_without_majority: AtomicBool,
     /// Whether the node started with a non-empty ledger from outside the cluster, such as from running standalone.
-    pub(crate) has_brought_keeps: bool,
+    pub(crate) has_prior_keeps: bool,
     /// The node's main runtime. Blocking work is spawned here, because the network threads have no blocking pool.
     pub(crate) runtime: Handle,
 }
@@ -105,7 +105,7 @@ impl SiteLedger {
             let (copy, source, legacy) = LedgerCopy::open(storage, folder.is_some()).await?;
             let has_files = matches!(source, LedgerSource::Store | LedgerSource::OwnKeeps)
                 && copy.read().size() > 0;
-            let has_brought_keeps =
+            let has_prior_keeps =
                 has_files && copy.write_turn().await.stored_log_position().is_none();
             let mut follower = None;
             if let Some(folder) = folder {
@@ -117,9 +117,9 @@ impl SiteLedger {
                 copy,
                 follower,
                 cluster: OnceLock::new(),
-                majority: MajorityWatch::default(),
+                majority_watch: MajorityWatch::default(),
                 may_serve_without_majority: AtomicBool::new(false),
-                has_brought_keeps,
+                has_prior_keeps,
                 runtime: Handle::current(),
             }))
         })
@@ -131,10 +131,10 @@ impl SiteLedger {
     /// Fails if the local ledger conflicts with the cluster's, or if the local ledger is unexpectedly missing and no peer supplies a copy.
     /// The member must then abort its startup.
     pub(crate) async fn join(&self, cluster: Arc<dyn ClusterLink>) -> Result<(), KeepError> {
-        self.copy.member.get_or_init(|| cluster.id());
+        self.copy.member_id.get_or_init(|| cluster.id());
         self.cluster.get_or_init(|| cluster);
         let Some(member) = self.member() else { return Ok(()) };
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             match member.catch_up().await {
                 Err(
@@ -147,12 +147,12 @@ impl SiteLedger {
                 Err(error) => tracing::debug!(%error, "the ledger has not caught up yet"),
                 Ok(()) => {}
             }
-            let is_at_stake = member.follower.is_ledger_missing();
-            let is_worth_waiting = is_at_stake
+            let is_ledger_missing = member.follower.is_ledger_missing();
+            let should_wait = is_ledger_missing
                 || self.is_behind()
                     && member.cluster.members().iter().all(|other| member.cluster.answers(*other));
-            if !is_worth_waiting || began.elapsed() >= START_TIMEOUT {
-                return if is_at_stake { Err(KeepError::LedgerAtStake) } else { Ok(()) };
+            if !should_wait || started_at.elapsed() >= START_TIMEOUT {
+                return if is_ledger_missing { Err(KeepError::LedgerAtStake) } else { Ok(()) };
             }
             sleep(START_RETRY_DELAY).await;
         }
@@ -164,28 +164,34 @@ impl SiteLedger {
 
     /// Keeps the ledger in sync with the cluster, persisted and compacted. Runs until the future is dropped.
     pub(crate) async fn maintain(self: &Arc<Self>) {
-        let following = async {
+        let catch_up_loop = async {
             let Some(member) = self.member() else { return };
             let mut standing = member.follower.standing.subscribe();
             loop {
-                let began = Instant::now();
+                let started_at = Instant::now();
                 standing.mark_unchanged();
                 self.catch_up().await;
                 // Pause in proportion to the attempt's duration, because an attempt is slow when there are very many keeps.
-                let rested = Instant::now() + (began.elapsed() * 4).min(UPKEEP_INTERVAL);
-                drop(timeout_at(next_check(CHECK_INTERVAL).max(rested), standing.changed()).await);
+                let next_attempt_at =
+                    Instant::now() + (started_at.elapsed() * 4).min(UPKEEP_INTERVAL);
+                drop(
+                    timeout_at(next_check(CHECK_INTERVAL).max(next_attempt_at), standing.changed())
+                        .await,
+                );
             }
         };
-        let storing = async {
-            let mut changed = self.copy.changed.subscribe();
-            let mut arrangement = self.copy.storage.disks.arrangement();
-            let mut last_upkeep = Instant::now();
+        let persist_loop = async {
+            let mut changes = self.copy.change_sender.subscribe();
+            let mut disk_mask = self.copy.storage.disks.arrangement();
+            let mut last_persisted_at = Instant::now();
             loop {
                 let has_changed =
-                    timeout_at(next_check(CHECK_INTERVAL), changed.changed()).await.is_ok();
-                let earlier =
-                    std::mem::replace(&mut arrangement, self.copy.storage.disks.arrangement());
-                if has_changed || earlier != arrangement || last_upkeep.elapsed() >= UPKEEP_INTERVAL
+                    timeout_at(next_check(CHECK_INTERVAL), changes.changed()).await.is_ok();
+                let previous_mask =
+                    std::mem::replace(&mut disk_mask, self.copy.storage.disks.arrangement());
+                if has_changed
+                    || previous_mask != disk_mask
+                    || last_persisted_at.elapsed() >= UPKEEP_INTERVAL
                 {
                     let ledger = self.clone();
                     if let Err(error) =
@@ -194,25 +200,27 @@ impl SiteLedger {
                         log_write_failure(&error);
                         sleep(UPKEEP_INTERVAL).await;
                     }
-                    last_upkeep = Instant::now();
+                    last_persisted_at = Instant::now();
                 }
             }
         };
-        let watching = async {
+        let majority_loop = async {
             if let Some(cluster) = self.cluster() {
-                self.majority.run(&**cluster).await;
+                self.majority_watch.run(&**cluster).await;
             }
         };
-        tokio::join!(following, storing, watching);
+        tokio::join!(catch_up_loop, persist_loop, majority_loop);
     }
 
     async fn persist_and_compact(&self) -> Result<(), KeepError> {
         if let Some(follower) = &self.follower {
             let state = follower.state.lock().await;
-            let mut turn = self.copy.write_turn().await;
-            if follower.standing() == Standing::Current && !state.age.is_blank && !turn.is_stored()
+            let mut write_guard = self.copy.write_turn().await;
+            if follower.standing() == Standing::Current
+                && !state.age.is_blank
+                && !write_guard.is_stored()
             {
-                turn.store(Some(state.age.place)).await?;
+                write_guard.store(Some(state.age.place)).await?;
             }
         }
         self.copy.write_turn().await.protect().await?;
@@ -227,19 +235,20 @@ impl SiteLedger {
             return;
         }
         let ledger = self.clone();
-        let catching_up = run_detached(async move {
+        let attempt = run_detached(async move {
             match ledger.member() {
                 Some(member) => member.catch_up().await,
                 None => Ok(()),
             }
         });
-        let failure = catching_up.await.err();
+        let failure = attempt.await.err();
         let Some(follower) = &self.follower else { return };
         let failure = failure
             .filter(|error| !matches!(error, KeepError::Busy(_)))
             .map(|error| error.to_string());
-        let earlier = std::mem::replace(&mut *follower.last_failure.lock(), failure.clone());
-        if let Some(error) = failure.filter(|error| earlier.as_ref() != Some(error)) {
+        let previous_failure =
+            std::mem::replace(&mut *follower.last_failure.lock(), failure.clone());
+        if let Some(error) = failure.filter(|error| previous_failure.as_ref() != Some(error)) {
             tracing::warn!(
                 error,
                 "this member cannot get the cluster's ledger, and goes on trying"
@@ -279,19 +288,19 @@ impl SiteLedger {
         let change = Change { stamp: Stamp { member: self.member_id(), ..stamp }, action };
         let Some(member) = self.member() else {
             let ledger = self.clone();
-            let writing = self.runtime.spawn(async move {
-                let mut turn = ledger.copy.write_turn().await;
-                let effects = turn.write(change).await?;
-                turn.finish_discards(&effects.discards).await;
+            let write_task = self.runtime.spawn(async move {
+                let mut write_guard = ledger.copy.write_turn().await;
+                let effects = write_guard.write(change).await?;
+                write_guard.finish_discards(&effects.discards).await;
                 Ok(effects)
             });
-            return writing.await.map_err(|_| KeepError::STOPPING)?;
+            return write_task.await.map_err(|_| KeepError::STOPPING)?;
         };
         self.require_current().await?;
-        let number = getrandom::u64().unwrap_or_default();
-        let awaited = member.follower.await_change(number);
-        member.propose(number, &json_line(&change), None).await?;
-        awaited.outcome().unwrap_or(Err(KeepError::Busy("this member has fallen behind, so it cannot tell whether the command has taken effect; repeat it")))
+        let change_id = getrandom::u64().unwrap_or_default();
+        let pending_change = member.follower.await_change(change_id);
+        member.propose(change_id, &json_line(&change), None).await?;
+        pending_change.outcome().unwrap_or(Err(KeepError::Busy("this member has fallen behind, so it cannot tell whether the command has taken effect; repeat it")))
     }
 
     /// Commits a ledger change and a cache purge atomically, in the same Raft log entry. Returns the number of client-uploaded objects that
@@ -314,7 +323,7 @@ impl SiteLedger {
         purges: &[Purge],
     ) -> Result<(), KeepError> {
         let Some(member) = self.member() else { return Ok(()) };
-        member.follower.legacy.lock().await.purge(&**member.cluster, purges).await?;
+        member.follower.legacy_records.lock().await.purge(&**member.cluster, purges).await?;
         self.catch_up().await;
         Ok(())
     }
@@ -323,8 +332,8 @@ impl SiteLedger {
     /// downloading the ledger would miss such a change, and its clients would have to wait while it catches up.
     pub(crate) async fn are_peers_current(&self) -> bool {
         let Some(member) = self.member() else { return true };
-        let is_waiting = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
-        !member.peer_standings().await.iter().any(is_waiting)
+        let is_outdated = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
+        !member.peer_standings().await.iter().any(is_outdated)
     }
 
     /// Removes the legacy keep records (an earlier release's eviction protection) from the Raft log. The ledger replaces them, so this does
@@ -339,15 +348,15 @@ impl SiteLedger {
                 status.standing == Standing::Current && status.is_stored
             }
             PeerStanding::Older => false,
-            PeerStanding::Silent(is_lasting) => !is_lasting,
+            PeerStanding::Silent(is_voter) => !is_voter,
         };
-        let here = PeerStanding::Answering(catch_up::status(&self.copy, member.follower));
+        let local_standing = PeerStanding::Answering(catch_up::status(&self.copy, member.follower));
         if member
             .peer_standings()
             .await
             .into_iter()
             .map(|(_, peer)| peer)
-            .chain([here])
+            .chain([local_standing])
             .all(has_stored)
         {
             legacy::remove_all(&**member.cluster).await?;
@@ -396,19 +405,19 @@ impl SiteLedger {
     /// Returns the wall-clock times of all reachable members in milliseconds, sorted. Callers use the median, so that one wrong clock does
     /// no harm.
     pub(crate) async fn member_clocks_ms(&self) -> Vec<u64> {
-        let mut clocks = Vec::new();
+        let mut clocks_ms = Vec::new();
         if let Some(member) = self.member() {
             for (_, peer) in member.peer_standings().await {
-                clocks.extend(if let PeerStanding::Answering(status) = peer {
+                clocks_ms.extend(if let PeerStanding::Answering(status) = peer {
                     Some(status.time_ms)
                 } else {
                     None
                 });
             }
         }
-        clocks.push(now_ms());
-        clocks.sort_unstable();
-        clocks
+        clocks_ms.push(now_ms());
+        clocks_ms.sort_unstable();
+        clocks_ms
     }
 }
 
@@ -436,7 +445,7 @@ impl SiteLedger {
 
     /// Whether this member is known to be cut off from the majority. Does not wait.
     pub(crate) fn lacks_majority(&self) -> bool {
-        self.cluster().is_some_and(|cluster| self.majority.is_lost(&**cluster))
+        self.cluster().is_some_and(|cluster| self.majority_watch.is_lost(&**cluster))
     }
 
     pub(crate) fn require_majority(&self) -> Result<(), KeepError> {
@@ -480,12 +489,12 @@ impl SiteLedger {
         self.copy.may_have_own_names() || self.is_behind()
     }
 
-    /// Whether `repository` may be a model imported from a local folder. Only considers the mirrors that pass the filter `counts`. Errs
+    /// Whether `repository` may be a model imported from a local folder. Only considers the mirrors that pass the filter `mirror_filter`. Errs
     /// towards `true` if the ledger is out of date or damaged.
     pub(crate) async fn may_be_own_name(
         &self,
         repository: &str,
-        counts: impl Fn(&Ledger, &MirrorId) -> bool,
+        mirror_filter: impl Fn(&Ledger, &MirrorId) -> bool,
     ) -> bool {
         if !self.wait_for_catch_up().await {
             return true;
@@ -496,7 +505,7 @@ impl SiteLedger {
         ledger.mirrors().any(|mirror| {
             mirror.preset().is_some_and(Preset::is_hub)
                 && has_name(mirror)
-                && counts(&ledger, mirror)
+                && mirror_filter(&ledger, mirror)
         }) || has_lost_own_names(&ledger)
     }
 
@@ -542,18 +551,18 @@ impl SiteLedger {
 /// the previous process's leases (temporary eviction protection).
 async fn recover_standalone(copy: &LedgerCopy) -> Result<(), KeepError> {
     let responses = &copy.storage.responses;
-    let mut turn = copy.write_turn().await;
-    if let Some(seen) = responses.doubt() {
-        let spared = spared::all_files_of(&copy.read());
-        responses.sort_out(spared).await?;
+    let mut write_guard = copy.write_turn().await;
+    if let Some(doubt_marker) = responses.doubt() {
+        let spared_files = spared::all_files_of(&copy.read());
+        responses.sort_out(spared_files).await?;
         // Clear the marker for missed purges only if the cache is not a cluster member's. A member that runs standalone still has to learn
         // what its cluster has purged.
-        if turn.stored_log_position().is_none() && !turn.is_provisional() {
-            responses.end_doubt(seen).await;
+        if write_guard.stored_log_position().is_none() && !write_guard.is_provisional() {
+            responses.end_doubt(doubt_marker).await;
         }
     }
     if !copy.read().leases().is_empty() {
-        turn.fork().await.unwrap_or_else(|error| log_write_failure(&error));
+        write_guard.fork().await.unwrap_or_else(|error| log_write_failure(&error));
     }
     Ok(())
 }

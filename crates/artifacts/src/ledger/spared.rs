@@ -12,20 +12,21 @@ use super::found::{FoundKeeps, is_salvaged};
 use super::legacy::UNTAGGED_GENERATION;
 
 /// Builds a predicate for the responses that a disk or member may retain after being offline. It accepts the files that were not purged
-/// between the `earlier` ledger and the `present` one.
-pub(super) fn unpurged_between(earlier: &Ledger, present: &Ledger) -> SpareTest {
+/// between the `old_ledger` ledger and the `new_ledger` one.
+pub(super) fn unpurged_between(old_ledger: &Ledger, new_ledger: &Ledger) -> SpareTest {
     // A ledger that was rebuilt after damage has no generation numbers to show which files were purged. Retain all files, because the cache
     // may have the only copy.
-    if is_salvaged(earlier) || is_salvaged(present) {
-        return all_files_of(present);
+    if is_salvaged(old_ledger) || is_salvaged(new_ledger) {
+        return all_files_of(new_ledger);
     }
-    let generations: HashSet<_> = files(earlier).map(|file| (&file.key, file.generation)).collect();
+    let old_generations: HashSet<_> =
+        files(old_ledger).map(|file| (&file.key, file.generation)).collect();
     // Maps each retained key to the purge tags that the ledger knows for it. A response with any other tag may have been purged unnoticed,
     // so it is dropped. `None` retains a response whatever its tags are.
     let mut stems = HashMap::<Text, Option<BTreeSet<Text>>>::new();
-    for file in files(present) {
+    for file in files(new_ledger) {
         stems.extend(file.blob.clone().map(|blob| (blob, None)));
-        if !generations.contains(&(&file.key, file.generation)) {
+        if !old_generations.contains(&(&file.key, file.generation)) {
             continue;
         }
         if file.generation == Some(UNTAGGED_GENERATION) {
@@ -34,10 +35,13 @@ pub(super) fn unpurged_between(earlier: &Ledger, present: &Ledger) -> SpareTest 
             tags.extend(file.purge_tags.iter().cloned());
         }
     }
-    let revocations: Vec<_> = present.revocations_unknown_to(earlier.position()).cloned().collect();
+    let revocations: Vec<_> =
+        new_ledger.revocations_unknown_to(old_ledger.position()).cloned().collect();
     Arc::new(move |key, tags| {
-        let has_only_known_tags = |known: &Option<BTreeSet<Text>>| {
-            known.as_ref().is_none_or(|known| tags.iter().all(|tag| known.contains(*tag)))
+        let has_only_known_tags = |known_tags: &Option<BTreeSet<Text>>| {
+            known_tags
+                .as_ref()
+                .is_none_or(|known_tags| tags.iter().all(|tag| known_tags.contains(*tag)))
         };
         Keep::stems_of(key).filter_map(|stem| stems.get(stem)).any(has_only_known_tags)
             && !revocations.iter().any(|revocation| revocation.covers(key))
@@ -53,35 +57,36 @@ pub(super) fn all_files_of(ledger: &Ledger) -> SpareTest {
 }
 
 /// Builds a predicate that selects the responses that a reconnected disk may retain. These are the responses that were not purged while the
-/// disk was offline. To find them, compares the ledger stored on that disk (`earlier`) with the ledger stored on the other disks
-/// (`present`).
-pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
-    let [earlier, present] = [earlier, present].map(|keeps| {
-        let mut found = FoundKeeps::default();
-        keeps.iter().cloned().for_each(|keep| found.add(keep));
-        found
+/// disk was offline. To find them, compares the ledger stored on that disk (`old_keeps`) with the ledger stored on the other disks
+/// (`new_keeps`).
+pub fn on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> SpareTest {
+    let [old_keeps, new_keeps] = [old_keeps, new_keeps].map(|keeps| {
+        let mut found_keeps = FoundKeeps::default();
+        keeps.iter().cloned().for_each(|keep| found_keeps.add(keep));
+        found_keeps
     });
     // If a newer release wrote either ledger, retain everything. That is safe, because the node refuses to start with a ledger that it
     // cannot read.
-    let Some((before, now)) = earlier.rebuild_ledger().zip(present.rebuild_ledger()) else {
+    let Some((old_state, new_state)) = old_keeps.rebuild_ledger().zip(new_keeps.rebuild_ledger())
+    else {
         return Arc::new(|_, _| true);
     };
-    let is_spared = unpurged_between(&before.ledger, &now.ledger);
-    if !present.records.is_provisional() {
+    let is_spared = unpurged_between(&old_state.ledger, &new_state.ledger);
+    if !new_keeps.records.is_provisional() {
         return is_spared;
     }
     // Also require the key to be protected still. The present ledger was rebuilt from legacy keeps, which are frozen at the upgrade, so
     // only the protected keys reflect the cluster's later changes.
-    let protected: HashSet<Text> =
-        present.protection.claims().map(|(stem, _)| stem.clone()).collect();
+    let protected_stems: HashSet<Text> =
+        new_keeps.protection.claims().map(|(stem, _)| stem.clone()).collect();
     Arc::new(move |key, tags| {
-        is_spared(key, tags) && Keep::stems_of(key).any(|stem| protected.contains(stem))
+        is_spared(key, tags) && Keep::stems_of(key).any(|stem| protected_stems.contains(stem))
     })
 }
 
 fn files(ledger: &Ledger) -> impl Iterator<Item = &File> {
-    let of_items = ledger.items().flat_map(|(_, item)| item.all_files());
-    of_items.chain(ledger.leases().values().flat_map(Lease::files))
+    let item_files = ledger.items().flat_map(|(_, item)| item.all_files());
+    item_files.chain(ledger.leases().values().flat_map(Lease::files))
 }
 
 #[cfg(test)]

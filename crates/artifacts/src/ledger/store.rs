@@ -42,7 +42,7 @@ pub(super) struct LedgerStore {
     /// Whether the persisted ledger matches the in-memory ledger.
     is_current: bool,
     /// The content of the marker record [`MARKER_RECORD`], if that record exists.
-    mark: Option<Bytes>,
+    marker: Option<Bytes>,
 }
 
 /// The root record of the persisted ledger, which lists the other records. Encoded as one line of JSON followed by `tail`, the most recent
@@ -177,7 +177,8 @@ impl StoredRecords {
     /// Whether the ledger is absent on purpose. A member stores no ledger while its cluster still records eviction exemptions in an earlier
     /// release's format.
     pub(super) fn is_provisional(&self) -> bool {
-        self.get(MARKER_RECORD).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
+        self.get(MARKER_RECORD).is_some_and(|content| content == PROVISIONAL)
+            && self.head().is_none()
     }
 
     /// Whether the persisted ledger already includes the legacy keeps that remain in the cache. Returns `false` if the ledger's root record
@@ -188,12 +189,12 @@ impl StoredRecords {
 
     /// Whether the unreadable ledger may have listed models imported from local folders, according to the marker record.
     pub(super) fn may_have_had_own_names(&self) -> bool {
-        self.get(MARKER_RECORD).is_none_or(|note| note == HAS_OWN_NAMES)
+        self.get(MARKER_RECORD).is_none_or(|content| content == HAS_OWN_NAMES)
     }
 
     fn head(&self) -> Option<LedgerHead> {
         self.copies(HEAD_RECORD)
-            .filter_map(|note| LedgerHead::decode(note))
+            .filter_map(|content| LedgerHead::decode(content))
             .max_by_key(|head| head.sequence)
     }
 
@@ -213,7 +214,7 @@ impl LedgerStore {
             storage,
             head: records.head().unwrap_or_default(),
             is_current,
-            mark: records.get(MARKER_RECORD).cloned(),
+            marker: records.get(MARKER_RECORD).cloned(),
         }
     }
 
@@ -232,31 +233,31 @@ impl LedgerStore {
 
     /// Rewrites each damaged or outdated copy of a record, and deletes unreferenced records left by a crash.
     pub(super) async fn repair(&mut self, records: &StoredRecords) -> Result<(), CacheError> {
-        let mut present: BTreeSet<_> = self.storage.disks.keep_names().into_iter().collect();
-        let needed = self
+        let mut stored_names: BTreeSet<_> = self.storage.disks.keep_names().into_iter().collect();
+        let needed_records = self
             .head
             .runs
             .iter()
             .flat_map(PieceRun::names)
             .chain([HEAD_RECORD, MARKER_RECORD].map(str::to_owned));
-        for record in needed {
-            let note = if record == HEAD_RECORD {
+        for record in needed_records {
+            let content = if record == HEAD_RECORD {
                 Some(self.head.encode())
             } else {
                 records.get(&record).cloned()
             };
             for name in copy_names(&record) {
-                let is_sound = present.remove(&name)
-                    && records.0.get(&name).is_none_or(|copy| Some(copy) == note.as_ref());
-                if let Some(note) = note.clone().filter(|_| !is_sound) {
+                let is_intact = stored_names.remove(&name)
+                    && records.0.get(&name).is_none_or(|copy| Some(copy) == content.as_ref());
+                if let Some(content) = content.clone().filter(|_| !is_intact) {
                     tracing::warn!(
                         "one copy of a record of the ledger was damaged or unfinished, and is written again"
                     );
-                    put(&self.storage, name, note).await?;
+                    put(&self.storage, name, content).await?;
                 }
             }
         }
-        for name in present.iter().filter(|name| name.starts_with(PREFIX)) {
+        for name in stored_names.iter().filter(|name| name.starts_with(PREFIX)) {
             self.storage.release(name).await?;
         }
         Ok(())
@@ -279,19 +280,19 @@ impl LedgerStore {
         self.write_head(head).await
     }
 
-    /// Replaces the whole persisted ledger with `snapshot`. `size` is the ledger's `stored_size()`.
+    /// Replaces the whole persisted ledger with `snapshot`. `stored_size` is the ledger's `stored_size()`.
     pub(super) async fn replace(
         &mut self,
         snapshot: Vec<u8>,
-        size: usize,
+        stored_size: usize,
         place: Option<LogPlace>,
         replaces_legacy_keeps: bool,
     ) -> Result<(), CacheError> {
-        let unit_bytes = snapshot_bytes_per_unit(snapshot.len() as u64, size);
+        let unit_bytes = snapshot_bytes_per_unit(snapshot.len() as u64, stored_size);
         let mut head = LedgerHead {
             runs: Vec::new(),
             unit_bytes,
-            snapshot_size: size,
+            snapshot_size: stored_size,
             place,
             is_finished: true,
             replaces_legacy_keeps,
@@ -301,10 +302,10 @@ impl LedgerStore {
         if head.tail.len() > MAX_TAIL_BYTES {
             head.runs.push(PieceRun::write(&self.storage, &std::mem::take(&mut head.tail)).await?);
         }
-        let replaced = self.head.runs.clone();
+        let replaced_runs = self.head.runs.clone();
         self.write_head(head).await?;
         self.is_current = true;
-        PieceRun::release(&self.storage, &replaced).await
+        PieceRun::release(&self.storage, &replaced_runs).await
     }
 
     /// Records on disk that the responses which the last change discarded have been deleted.
@@ -333,31 +334,31 @@ impl LedgerStore {
     /// Writes a marker saying that the cluster has no ledger yet, unless a marker exists. Without it, a restart would find protected keys
     /// but no ledger, and assume damage.
     pub(super) async fn mark_provisional(&mut self) -> Result<(), CacheError> {
-        if self.mark.is_some() { Ok(()) } else { self.write_mark(PROVISIONAL).await }
+        if self.marker.is_some() { Ok(()) } else { self.write_mark(PROVISIONAL).await }
     }
 
-    async fn write_mark(&mut self, note: &'static [u8]) -> Result<(), CacheError> {
-        let note = Bytes::from_static(note);
-        if self.mark.as_ref() != Some(&note) {
-            put_twice(&self.storage, MARKER_RECORD, &note).await?;
-            self.mark = Some(note);
+    async fn write_mark(&mut self, content: &'static [u8]) -> Result<(), CacheError> {
+        let content = Bytes::from_static(content);
+        if self.marker.as_ref() != Some(&content) {
+            put_twice(&self.storage, MARKER_RECORD, &content).await?;
+            self.marker = Some(content);
         }
         Ok(())
     }
 
-    /// Whether replacing the stored changes with a new snapshot would save enough space. `size` is the ledger's current `stored_size()`.
+    /// Whether replacing the stored changes with a new snapshot would save enough space. `stored_size` is the ledger's current `stored_size()`.
     /// Set `has_lease` while a command is running. That raises the threshold, because the command's changes would soon outdate a new
     /// snapshot.
-    pub(super) fn should_compact(&self, size: usize, has_lease: bool) -> bool {
-        let bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
-        let snapshot_bytes = |size: usize| self.head.unit_bytes * (size as u64 + 1);
-        let most_bytes = if has_lease {
-            2 * snapshot_bytes(size)
+    pub(super) fn should_compact(&self, stored_size: usize, has_lease: bool) -> bool {
+        let stored_bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
+        let snapshot_bytes = |stored_size: usize| self.head.unit_bytes * (stored_size as u64 + 1);
+        let max_bytes = if has_lease {
+            2 * snapshot_bytes(stored_size)
         } else {
-            snapshot_bytes(size.min(self.head.snapshot_size)) / COMPACTION_DIVISOR
+            snapshot_bytes(stored_size.min(self.head.snapshot_size)) / COMPACTION_DIVISOR
                 * (COMPACTION_DIVISOR + 1)
         };
-        self.is_current && bytes > SLACK_BYTES + most_bytes
+        self.is_current && stored_bytes > SLACK_BYTES + max_bytes
     }
 
     /// Begins a compaction: starts a new [`PieceRun`] for subsequent changes, and returns it. A snapshot of the current ledger can then
@@ -365,31 +366,31 @@ impl LedgerStore {
     pub(super) async fn begin_compaction(&mut self) -> Result<PieceRun, CacheError> {
         let mut head = self.head.clone();
         self.seal_tail(&mut head).await?;
-        let next = PieceRun::new();
-        head.runs.push(next);
-        self.write_head(head).await.map(|()| next)
+        let next_run = PieceRun::new();
+        head.runs.push(next_run);
+        self.write_head(head).await.map(|()| next_run)
     }
 
-    /// Finishes a compaction: `snapshot` replaces all records that were written before the compaction began. `cut` marks that point, and is
+    /// Finishes a compaction: `snapshot` replaces all records that were written before the compaction began. `cut_point` marks that point, and is
     /// the value that `begin_compaction` returned. If the whole ledger was rewritten in the meantime, `snapshot` is obsolete and is deleted
     /// instead.
     pub(super) async fn finish_compaction(
         &mut self,
         snapshot: PieceRun,
-        size: usize,
-        cut: PieceRun,
+        stored_size: usize,
+        cut_point: PieceRun,
     ) -> Result<(), CacheError> {
-        let Some(end) = self.head.runs.iter().position(|run| run.id == cut.id) else {
+        let Some(end) = self.head.runs.iter().position(|run| run.id == cut_point.id) else {
             return PieceRun::release(&self.storage, &[snapshot]).await;
         };
         let mut head = LedgerHead {
-            unit_bytes: snapshot_bytes_per_unit(snapshot.bytes, size),
-            snapshot_size: size,
+            unit_bytes: snapshot_bytes_per_unit(snapshot.bytes, stored_size),
+            snapshot_size: stored_size,
             ..self.head.clone()
         };
-        let replaced: Vec<_> = head.runs.splice(..end, [snapshot]).collect();
+        let replaced_runs: Vec<_> = head.runs.splice(..end, [snapshot]).collect();
         self.write_head(head).await?;
-        PieceRun::release(&self.storage, &replaced).await
+        PieceRun::release(&self.storage, &replaced_runs).await
     }
 
     /// Moves the inline data in `head.tail` into separate, immutable records.
@@ -404,9 +405,9 @@ impl LedgerStore {
         self.head.sequence += 1;
         let secrets = self.storage.responses.shared_secrets();
         let head = LedgerHead { format: FORMAT, sequence: self.head.sequence, secrets, ..head };
-        let [first, second] = copy_names(HEAD_RECORD);
-        let note = head.encode();
-        if let Err(error) = put(&self.storage, first, note.clone()).await {
+        let [first_copy, second_copy] = copy_names(HEAD_RECORD);
+        let content = head.encode();
+        if let Err(error) = put(&self.storage, first_copy, content.clone()).await {
             // The failed write may still reach the disk. Start a new run, so that later writes do not overwrite the pieces that the failed
             // head lists.
             if head.runs != self.head.runs {
@@ -415,7 +416,7 @@ impl LedgerStore {
             return Err(error);
         }
         self.head = head;
-        if let Err(error) = put(&self.storage, second, note).await {
+        if let Err(error) = put(&self.storage, second_copy, content).await {
             tracing::warn!(%error, "the last change of the ledger has only one copy, until the next change or start");
         }
         Ok(())
@@ -427,8 +428,8 @@ impl LedgerHead {
         [&serde_json::to_vec(self).unwrap_or_default()[..], b"\n", &self.tail].concat().into()
     }
 
-    fn decode(note: &[u8]) -> Option<Self> {
-        let (json, tail) = note.split_at(note.iter().position(|byte| *byte == b'\n')?);
+    fn decode(content: &[u8]) -> Option<Self> {
+        let (json, tail) = content.split_at(content.iter().position(|byte| *byte == b'\n')?);
         Some(Self { tail: tail[1..].to_vec(), ..serde_json::from_slice(json).ok()? })
     }
 }
@@ -446,18 +447,18 @@ impl PieceRun {
 
     /// Appends `bytes` to this sequence as new records. On error, tries to delete the records that this call wrote.
     async fn extend(&mut self, storage: &KeepStorage, bytes: &[u8]) -> Result<(), CacheError> {
-        let earlier_pieces = self.pieces;
+        let first_new_piece = self.pieces;
         for piece in bytes.chunks(PIECE_BYTES) {
-            let written = put_twice(storage, &self.name(self.pieces), &self.encode(piece)).await;
+            let result = put_twice(storage, &self.name(self.pieces), &self.encode(piece)).await;
             self.pieces += 1;
             self.bytes += piece.len() as u64;
-            if written.is_err() {
+            if result.is_err() {
                 for name in
-                    (earlier_pieces..self.pieces).flat_map(|piece| copy_names(&self.name(piece)))
+                    (first_new_piece..self.pieces).flat_map(|piece| copy_names(&self.name(piece)))
                 {
                     storage.release(&name).await?;
                 }
-                return written;
+                return result;
             }
         }
         Ok(())
@@ -471,14 +472,14 @@ impl PieceRun {
         }
     }
 
-    /// Decodes the stored record `note` into the start of `stream`. Returns the decoded length, or `None` if the record is corrupt or does
+    /// Decodes the stored record `content` into the start of `buffer`. Returns the decoded length, or `None` if the record is corrupt or does
     /// not fit.
-    fn decode(&self, note: &[u8], stream: &mut [u8]) -> Option<usize> {
+    fn decode(&self, content: &[u8], buffer: &mut [u8]) -> Option<usize> {
         if self.is_compressed {
-            return lz4_flex::decompress_into(note, stream).ok();
+            return lz4_flex::decompress_into(content, buffer).ok();
         }
-        stream.get_mut(..note.len())?.copy_from_slice(note);
-        Some(note.len())
+        buffer.get_mut(..content.len())?.copy_from_slice(content);
+        Some(content.len())
     }
 
     async fn release(storage: &KeepStorage, runs: &[Self]) -> Result<(), CacheError> {
@@ -495,31 +496,31 @@ impl PieceRun {
         (0..run.pieces).map(move |piece| run.name(piece))
     }
 
-    fn name(&self, piece: u32) -> String {
-        format!("{:016x}/{piece}", self.id)
+    fn name(&self, index: u32) -> String {
+        format!("{:016x}/{index}", self.id)
     }
 }
 
-/// Returns the ratio of a snapshot's length in bytes to `size`, the ledger's `stored_size()`. The ratio is used to estimate the length of
+/// Returns the ratio of a snapshot's length in bytes to `stored_size`, the ledger's `stored_size()`. The ratio is used to estimate the length of
 /// later snapshots. It has a lower bound, because a nearly empty ledger would give too small an estimate.
-fn snapshot_bytes_per_unit(snapshot_bytes: u64, size: usize) -> u64 {
+fn snapshot_bytes_per_unit(snapshot_bytes: u64, stored_size: usize) -> u64 {
     const MIN_UNIT_BYTES: u64 = 256;
-    (snapshot_bytes / (size as u64 + 1)).max(MIN_UNIT_BYTES)
+    (snapshot_bytes / (stored_size as u64 + 1)).max(MIN_UNIT_BYTES)
 }
 
 fn copy_names(record: &str) -> [String; 2] {
-    COPY_SUFFIXES.map(|copy| format!("{PREFIX}{record}{copy}"))
+    COPY_SUFFIXES.map(|suffix| format!("{PREFIX}{record}{suffix}"))
 }
 
-async fn put_twice(storage: &KeepStorage, record: &str, note: &Bytes) -> Result<(), CacheError> {
+async fn put_twice(storage: &KeepStorage, record: &str, content: &Bytes) -> Result<(), CacheError> {
     for name in copy_names(record) {
-        put(storage, name, note.clone()).await?;
+        put(storage, name, content.clone()).await?;
     }
     Ok(())
 }
 
-async fn put(storage: &KeepStorage, name: String, note: Bytes) -> Result<(), CacheError> {
-    storage.amend(Keep { name, until_ms: Keep::FOREVER, stems: Vec::new(), note }).await
+async fn put(storage: &KeepStorage, name: String, content: Bytes) -> Result<(), CacheError> {
+    storage.amend(Keep { name, until_ms: Keep::FOREVER, stems: Vec::new(), note: content }).await
 }
 
 #[cfg(test)]

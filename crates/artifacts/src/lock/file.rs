@@ -32,9 +32,9 @@ pub enum LockFormat {
 impl LockFormat {
     /// Detects the format of `text`. Returns `None` if the text is empty or is a plain list of paths and artifact names.
     pub fn of(text: &str) -> Option<Self> {
-        let first = content_lines(text).next()?;
-        let has = |key: &str, sign| {
-            text.contains(key) && content_lines(text).any(|line| assigns_key(line, key, sign))
+        let first_line = content_lines(text).next()?;
+        let has_key = |key: &str, separator| {
+            text.contains(key) && content_lines(text).any(|line| assigns_key(line, key, separator))
         };
         let has_before_tables = |key: &str| {
             let mut head = content_lines(text).take_while(|line| !line.starts_with('['));
@@ -44,19 +44,19 @@ impl LockFormat {
             if is_npm_lock(text) { Self::Npm } else { Self::Unsupported }
         } else if has_before_tables("lock-version") {
             Self::PyLock
-        } else if has_before_tables("version") && has("requires-python", '=') {
+        } else if has_before_tables("version") && has_key("requires-python", '=') {
             Self::Uv
-        } else if has("python-versions", '=')
-            || has("content-hash", '=')
-            || has("lock-version", '=')
+        } else if has_key("python-versions", '=')
+            || has_key("content-hash", '=')
+            || has_key("lock-version", '=')
         {
             Self::Poetry
-        } else if has("lockfileVersion", ':') {
+        } else if has_key("lockfileVersion", ':') {
             Self::Pnpm
-        } else if has("__metadata", ':') {
+        } else if has_key("__metadata", ':') {
             Self::YarnBerry
-        } else if first.ends_with(':')
-            && (has("version", '"') || text.contains("# yarn lockfile v1"))
+        } else if first_line.ends_with(':')
+            && (has_key("version", '"') || text.contains("# yarn lockfile v1"))
         {
             Self::YarnClassic
         } else if unread::detect_unsupported(text).is_some() {
@@ -90,15 +90,15 @@ impl LockFormat {
             Self::YarnBerry => yarn::read_berry(text, machines),
             Self::Unsupported => Err(unread::unsupported_message(text)),
         };
-        lock.map(Lock::with_digest).map_err(|why| unread::format_parse_error(path, text, why))
+        lock.map(Lock::with_digest).map_err(|reason| unread::format_parse_error(path, text, reason))
     }
 }
 
-/// Whether `line` assigns a value to `key` with the separator `sign`, as in `version = 1`. False for the requirement `version==1`.
-fn assigns_key(line: &str, key: &str, sign: char) -> bool {
+/// Whether `line` assigns a value to `key` with the separator `separator`, as in `version = 1`. False for the requirement `version==1`.
+fn assigns_key(line: &str, key: &str, separator: char) -> bool {
     let rest = line.trim_start_matches(['"', '\'']).strip_prefix(key);
-    let value =
-        rest.and_then(|rest| rest.trim_start_matches(['"', '\'']).trim_start().strip_prefix(sign));
+    let value = rest
+        .and_then(|rest| rest.trim_start_matches(['"', '\'']).trim_start().strip_prefix(separator));
     value.is_some_and(|value| !value.starts_with('='))
 }
 
@@ -114,7 +114,7 @@ fn is_npm_lock(json: &str) -> bool {
 /// Whether `text` is a plain list of paths and artifact names rather than a pip requirements file. Absolute paths and URLs are valid in
 /// both, so the first line that is neither decides.
 fn is_name_list(text: &str) -> bool {
-    for (at, line) in content_lines(text).enumerate() {
+    for (index, line) in content_lines(text).enumerate() {
         let kind = line.split_once(':').filter(|(kind, _)| {
             *kind != "file" && kind.bytes().all(|byte| byte.is_ascii_alphabetic())
         });
@@ -124,8 +124,8 @@ fn is_name_list(text: &str) -> bool {
             None if line.starts_with('/') => {}
             None => {
                 let is_pip = line.starts_with(['-', '.'])
-                    || ["==", " @ ", "://"].iter().any(|mark| line.contains(mark));
-                return at > 0 && !is_pip;
+                    || ["==", " @ ", "://"].iter().any(|marker| line.contains(marker));
+                return index > 0 && !is_pip;
             }
         }
     }

@@ -26,17 +26,17 @@ impl LockedPackage {
         }
         let lacks_wheel =
             |machine: &Machine| !files.iter().any(|name| machine.supports_wheel(name));
-        let mut lacking = Vec::new();
+        let mut without_wheel = Vec::new();
         for machine in &self.machines {
             if lacks_wheel(machine) {
-                lacking.push(machine.clone());
+                without_wheel.push(machine.clone());
             } else {
-                lacking.extend(machine.with_each_libc().into_iter().filter(lacks_wheel));
+                without_wheel.extend(machine.with_each_libc().into_iter().filter(lacks_wheel));
             }
         }
-        let has_source = !self.files_for(lacking.first()?, files.iter().copied()).is_empty();
-        let machines = lacking.iter().map(Machine::to_string).collect::<Vec<_>>().join(", ");
-        let glibc_platforms = lacking
+        let has_source = !self.files_for(without_wheel.first()?, files.iter().copied()).is_empty();
+        let machines = without_wheel.iter().map(Machine::to_string).collect::<Vec<_>>().join(", ");
+        let glibc_platforms = without_wheel
             .iter()
             .map(|machine| machine.glibc_platform().filter(|_| !self.machines.contains(machine)))
             .collect();
@@ -49,11 +49,11 @@ impl WheelGap {
     /// warning, unless `--platform` asks for musl.
     pub(crate) fn warnings(gaps: &[Self]) -> Vec<String> {
         let mut warnings = Vec::new();
-        let mut on_musl = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut musl_gaps = BTreeMap::<_, BTreeSet<_>>::new();
         let mut platforms = BTreeSet::new();
         for Self { package, machines, has_source, glibc_platforms } in gaps {
             if let Some(glibc) = glibc_platforms {
-                on_musl.entry((*has_source, machines)).or_default().insert(package.as_str());
+                musl_gaps.entry((*has_source, machines)).or_default().insert(package.as_str());
                 platforms.extend(glibc.iter().map(String::as_str));
             } else {
                 let advice = if *has_source {
@@ -67,7 +67,7 @@ impl WheelGap {
                 ));
             }
         }
-        let clauses: Vec<_> = on_musl
+        let clauses: Vec<_> = musl_gaps
             .into_iter()
             .map(|((has_source, machines), packages)| {
                 describe_gap(&Vec::from_iter(packages), has_source, machines)
@@ -91,7 +91,7 @@ fn describe_gap(packages: &[&str], has_source: bool, machines: &str) -> String {
         (_, true) => "are built from source on",
         (_, false) => "have no file for",
     };
-    let (named, others) = packages.split_at(packages.len().min(MAX_NAMES_IN_WARNING));
-    let more = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
-    format!("{}{} {verb} {machines}", named.join(", "), more.unwrap_or_default())
+    let (listed_packages, others) = packages.split_at(packages.len().min(MAX_NAMES_IN_WARNING));
+    let suffix = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
+    format!("{}{} {verb} {machines}", listed_packages.join(", "), suffix.unwrap_or_default())
 }

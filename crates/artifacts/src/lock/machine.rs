@@ -51,13 +51,13 @@ impl FromStr for PythonVersion {
 impl PythonVersion {
     fn supports_tags(self, interpreter: &str, abi: &str) -> bool {
         let minor = |prefix| interpreter.strip_prefix(prefix)?.parse::<u8>().ok();
-        let is_from = |prefix| minor(prefix).is_some_and(|least| least <= self.minor);
-        let is_own = minor("cp3") == Some(self.minor);
+        let meets_minimum = |prefix| minor(prefix).is_some_and(|min_minor| min_minor <= self.minor);
+        let is_same_version = minor("cp3") == Some(self.minor);
         match abi {
-            "none" => interpreter == "py3" || is_from("py3") || is_own,
+            "none" => interpreter == "py3" || meets_minimum("py3") || is_same_version,
             _ if abi.ends_with('t') != self.is_free_threaded => false,
-            "abi3" | "abi3t" => is_from("cp3"),
-            _ => is_own,
+            "abi3" | "abi3t" => meets_minimum("cp3"),
+            _ => is_same_version,
         }
     }
 }
@@ -71,13 +71,13 @@ impl Machine {
         python: Option<PythonVersion>,
     ) -> Result<Self, String> {
         let os = if os == "macos" { "darwin" } else { os };
-        let known = ARCHITECTURES.map(|(name, ..)| name);
+        let architectures = ARCHITECTURES.map(|(name, ..)| name);
         let is_known = matches!(os, "linux" | "darwin" | "windows" | "freebsd")
-            && known.contains(&architecture);
+            && architectures.contains(&architecture);
         if !is_known && !os.is_empty() {
             return Err(format!(
                 "{os}/{architecture} is no platform of packages; write all, or linux, darwin, windows or freebsd with one of: {}",
-                known.join(", ")
+                architectures.join(", ")
             ));
         }
         Ok(Self {
@@ -139,12 +139,12 @@ impl Machine {
         else {
             return false;
         };
-        let runs = |python: PythonVersion| {
+        let supports_python = |python: PythonVersion| {
             interpreters.split('.').any(|interpreter| {
                 abis.split('.').any(|abi| python.supports_tags(interpreter, abi))
             })
         };
-        platforms.split('.').any(|tag| self.has_tag(tag)) && self.python.is_none_or(runs)
+        platforms.split('.').any(|tag| self.has_tag(tag)) && self.python.is_none_or(supports_python)
     }
 
     /// Whether npm would install a package with these `os`, `cpu` and `libc` fields on this machine. Each is a space-separated list in
@@ -156,18 +156,18 @@ impl Machine {
                 && (words().any(|word| word == value || word == "any")
                     || words().all(|word| word.starts_with('!')))
         };
-        self.architecture_names().is_none_or(|(own_cpu, _)| {
+        self.architecture_names().is_none_or(|(machine_cpu, _)| {
             allows(os, if self.os == "windows" { "win32" } else { &self.os })
-                && allows(cpu, own_cpu)
-                && self.libc.as_ref().is_none_or(|installed| allows(libc, installed))
+                && allows(cpu, machine_cpu)
+                && self.libc.as_ref().is_none_or(|machine_libc| allows(libc, machine_libc))
         })
     }
 
     fn has_tag(&self, tag: &str) -> bool {
-        let Some((_, endings)) = self.architecture_names().filter(|_| tag != "any") else {
+        let Some((_, suffixes)) = self.architecture_names().filter(|_| tag != "any") else {
             return true;
         };
-        let beginnings: &[&str] = match (&*self.os, self.libc.as_deref()) {
+        let prefixes: &[&str] = match (&*self.os, self.libc.as_deref()) {
             ("linux", None) => &["linux", "manylinux", "musllinux"],
             ("linux", Some("musl")) => &["linux", "musllinux"],
             ("linux", _) => &["linux", "manylinux"],
@@ -175,13 +175,13 @@ impl Machine {
             ("windows", _) => &["win"],
             _ => &["freebsd"],
         };
-        beginnings.iter().any(|beginning| tag.starts_with(beginning))
-            && endings.iter().any(|ending| tag.ends_with(ending))
+        prefixes.iter().any(|prefix| tag.starts_with(prefix))
+            && suffixes.iter().any(|suffix| tag.ends_with(suffix))
     }
 
     fn architecture_names(&self) -> Option<(&'static str, &'static [&'static str])> {
-        let found = ARCHITECTURES.into_iter().find(|(name, ..)| *name == self.architecture);
-        found.map(|(_, of_npm, of_wheels)| (of_npm, of_wheels))
+        let row = ARCHITECTURES.into_iter().find(|(name, ..)| *name == self.architecture);
+        row.map(|(_, npm_name, wheel_names)| (npm_name, wheel_names))
     }
 }
 

@@ -15,13 +15,13 @@ pub(super) fn matching_machines(
     marker: Option<&str>,
     machines: &[Machine],
 ) -> Result<Vec<Machine>, String> {
-    let mut chosen = Vec::new();
+    let mut matches = Vec::new();
     for machine in machines {
         if may_match(marker, machine)? {
-            chosen.push(machine.clone());
+            matches.push(machine.clone());
         }
     }
-    Ok(chosen)
+    Ok(matches)
 }
 
 pub(super) fn may_match(marker: Option<&str>, machine: &Machine) -> Result<bool, String> {
@@ -49,19 +49,19 @@ enum Operand<'a> {
 
 impl<'a> MarkerReader<'a> {
     fn eval_expression(&mut self, depth: usize) -> Option<bool> {
-        let mut any = false;
-        let mut all = true;
+        let mut or_result = false;
+        let mut and_result = true;
         loop {
-            all &= if depth < MAX_DEPTH && self.eat("(") {
+            and_result &= if depth < MAX_DEPTH && self.eat("(") {
                 self.eval_expression(depth + 1).filter(|_| self.eat(")"))?
             } else {
                 self.eval_comparison()?
             };
             if self.eat("or") {
-                any = any || all;
-                all = true;
+                or_result = or_result || and_result;
+                and_result = true;
             } else if !self.eat("and") {
-                return Some(any || all);
+                return Some(or_result || and_result);
             }
         }
     }
@@ -87,8 +87,10 @@ impl<'a> MarkerReader<'a> {
             let minor = u64::from(self.machine.python?.minor);
             let range: VersionSpecifier =
                 format!("{operator}{bound}").parse().ok().filter(|_| operator != "===")?;
-            let last = if name == "python_version" { 0 } else { MAX_PATCH };
-            return Some((0..=last).any(|patch| range.contains(&Version::new([3, minor, patch]))));
+            let max_patch = if name == "python_version" { 0 } else { MAX_PATCH };
+            return Some(
+                (0..=max_patch).any(|patch| range.contains(&Version::new([3, minor, patch]))),
+            );
         }
         let value = |operand| match operand {
             Operand::Text(text) => Some(text),
@@ -111,11 +113,11 @@ impl<'a> MarkerReader<'a> {
             self.rest = rest;
             return Some(Operand::Text(text));
         }
-        let all = self.rest.trim_start();
-        self.rest = all.trim_start_matches(|character: char| {
+        let input = self.rest.trim_start();
+        self.rest = input.trim_start_matches(|character: char| {
             character.is_ascii_alphabetic() || "_.".contains(character)
         });
-        all.strip_suffix(self.rest).filter(|name| !name.is_empty()).map(Operand::Variable)
+        input.strip_suffix(self.rest).filter(|name| !name.is_empty()).map(Operand::Variable)
     }
 
     fn eat(&mut self, token: &str) -> bool {

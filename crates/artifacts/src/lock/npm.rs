@@ -19,7 +19,7 @@ struct Folder {
 pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut lock = Lock::default();
     let mut folder = Folder::default();
-    let mut optional = OptionalDependencies::default();
+    let mut optional_deps = OptionalDependencies::default();
     let mut has_version = false;
     let mut has_table = false;
     walk_json(text, &mut |keys, value| {
@@ -33,7 +33,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             }
             ("packages", [_, field]) => folder.set(field, value),
             ("packages", [path, table, child]) if table == "optionalDependencies" => {
-                optional.add_child(path, child)?;
+                optional_deps.add_child(path, child)?;
             }
             ("packages", [path]) => {
                 has_table = true;
@@ -41,7 +41,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
                 // Only folders under `node_modules` are dependencies. The rest belong to the project and its workspaces.
                 if let Some((_, name)) = format!("/{path}").rsplit_once("/node_modules/") {
                     if folder.needs_no_download || !folder.entry.version.is_empty() {
-                        optional.add_entry(path, &folder.entry, machines)?;
+                        optional_deps.add_entry(path, &folder.entry, machines)?;
                     }
                     folder.add_to(&mut lock, name, machines)?;
                 }
@@ -55,18 +55,18 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             "it has no lockfileVersion; make a lock with `npm install --package-lock-only`".into(),
         );
     }
-    optional.warn(&mut lock, machines)?;
+    optional_deps.warn(&mut lock, machines)?;
     if has_table { Ok(lock) } else { read_tree(text, machines) }
 }
 
 fn read_tree(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut lock = Lock::default();
-    let mut open = Vec::new();
+    let mut folder_stack = Vec::new();
     walk_json(text, &mut |keys, value| {
         let (levels, rest) = keys.as_chunks::<2>();
         if levels.iter().all(|[key, _]| key == "dependencies") {
-            open.resize_with(levels.len(), Folder::default);
-            match (open.last_mut(), levels.last(), rest) {
+            folder_stack.resize_with(levels.len(), Folder::default);
+            match (folder_stack.last_mut(), levels.last(), rest) {
                 (Some(folder), _, [field]) => folder.set(field, value),
                 (Some(folder), Some([_, name]), _) => {
                     take(folder).add_to(&mut lock, name, machines)?;

@@ -51,19 +51,20 @@ impl NpmEntry {
         machines: &[Machine],
         is_required: bool,
     ) -> Result<(), String> {
-        let users: Vec<_> = machines
+        let target_machines: Vec<_> = machines
             .iter()
             .filter(|machine| is_required || self.runs_on(machine))
             .cloned()
             .collect();
-        if users.is_empty() {
+        if target_machines.is_empty() {
             return Ok(());
         }
         let Self { name, version, resolved, integrity, .. } = self;
         if name.len() + version.len() + resolved.len() > MAX_ENTRY_BYTES {
             return Err(format!("the entry of `{name:.200}` is too large; make the lock again"));
         }
-        let alias = version.strip_prefix("npm:").and_then(|real| real.rsplit_once('@'));
+        let alias =
+            version.strip_prefix("npm:").and_then(|alias_target| alias_target.rsplit_once('@'));
         let (name, version) = alias.unwrap_or((name.as_str(), version.as_str()));
         let registry =
             if resolved.is_empty() { Some(String::new()) } else { registry_of(resolved, name) };
@@ -72,32 +73,35 @@ impl NpmEntry {
             return lock
                 .leave_out(&format!("npm:{name:.200}"), if is_local { "a path" } else { "a URL" });
         };
-        let mut package = LockedPackage::new("npm", name, version, users)?;
-        let stated = integrity.split_whitespace().take(MAX_HASHES);
-        let stated: Vec<_> =
-            stated.map(|hash| integrity_to_hex(hash).unwrap_or_default()).collect();
-        package.hashes = lock.supported_hashes(&package.name, &stated)?;
+        let mut package = LockedPackage::new("npm", name, version, target_machines)?;
+        let locked_hashes = integrity.split_whitespace().take(MAX_HASHES);
+        let locked_hashes: Vec<_> =
+            locked_hashes.map(|hash| integrity_to_hex(hash).unwrap_or_default()).collect();
+        package.hashes = lock.supported_hashes(&package.name, &locked_hashes)?;
         // npm checks only the strongest algorithm.
-        let longest = package.hashes.iter().map(String::len).max();
-        package.hashes.retain(|hash| Some(hash.len()) == longest);
+        let max_hash_len = package.hashes.iter().map(String::len).max();
+        package.hashes.retain(|hash| Some(hash.len()) == max_hash_len);
         package.indexes.push(registry);
         lock.add(package)
     }
 }
 
-/// Splits `text` into a package name and the rest, at the first separator in `signs`. A leading `@scope/` is part of the name.
-pub(super) fn split_name<'a>(text: &'a str, signs: &[char]) -> (&'a str, &'a str) {
-    let scope = text.find('/').filter(|_| text.starts_with('@')).unwrap_or_default();
-    let sign = text.match_indices(signs).find(|(at, _)| *at > scope);
-    sign.map_or((text, ""), |(at, sign)| (&text[..at], &text[at + sign.len()..]))
+/// Splits `text` into a package name and the rest, at the first separator in `separators`. A leading `@scope/` is part of the name.
+pub(super) fn split_name<'a>(text: &'a str, separators: &[char]) -> (&'a str, &'a str) {
+    let scope_end = text.find('/').filter(|_| text.starts_with('@')).unwrap_or_default();
+    let separator = text.match_indices(separators).find(|(offset, _)| *offset > scope_end);
+    separator.map_or((text, ""), |(offset, separator)| {
+        (&text[..offset], &text[offset + separator.len()..])
+    })
 }
 
 /// Extracts the registry's base URL from the tarball URL `resolved`. Returns `None` if the URL has no known registry layout.
 fn registry_of(resolved: &str, name: &str) -> Option<String> {
     let url =
         strip_url_secrets(resolved)?.replace("%2f", "/").replace("%2F", "/").replace("%40", "@");
-    let marks = [format!("/{name}/-/"), format!("/download/{name}/"), format!("/{name}/download/")];
-    marks.iter().find_map(|mark| Some(format!("{}/", url.split_once(mark)?.0)))
+    let markers =
+        [format!("/{name}/-/"), format!("/download/{name}/"), format!("/{name}/download/")];
+    markers.iter().find_map(|marker| Some(format!("{}/", url.split_once(marker)?.0)))
 }
 
 fn integrity_to_hex(integrity: &str) -> Option<String> {

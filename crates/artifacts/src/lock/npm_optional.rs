@@ -25,8 +25,9 @@ impl OptionalDependencies {
         entry: &NpmEntry,
         machines: &[Machine],
     ) -> Result<(), String> {
-        let runs = machines.iter().map(|machine| entry.runs_on(machine));
-        self.platforms.insert(format!("{path}/"), entry.names_platform().then(|| runs.collect()));
+        let is_supported = machines.iter().map(|machine| entry.runs_on(machine));
+        self.platforms
+            .insert(format!("{path}/"), entry.names_platform().then(|| is_supported.collect()));
         check_count(self.platforms.len())
     }
 
@@ -39,20 +40,20 @@ impl OptionalDependencies {
     }
 
     pub(super) fn warn(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
-        for family in self.children.chunk_by(|child, next| child.0 == next.0) {
-            let parent = &family[0].0;
-            let entries: Vec<_> =
-                family.iter().filter_map(|(_, child)| self.path_of(parent, child)).collect();
-            let native: Vec<_> =
-                entries.iter().filter_map(|path| self.support_by_machine(path)).collect();
-            if native.is_empty() || entries.len() == family.len() {
+        for siblings in self.children.chunk_by(|child, next| child.0 == next.0) {
+            let parent = &siblings[0].0;
+            let child_paths: Vec<_> =
+                siblings.iter().filter_map(|(_, child)| self.path_of(parent, child)).collect();
+            let native_support: Vec<_> =
+                child_paths.iter().filter_map(|path| self.support_by_machine(path)).collect();
+            if native_support.is_empty() || child_paths.len() == siblings.len() {
                 continue;
             }
-            let lacking = machines.iter().enumerate().find(|(at, _)| {
-                self.support_by_machine(parent).is_none_or(|runs| runs[*at])
-                    && !native.iter().any(|runs| runs[*at])
+            let unsupported_machine = machines.iter().enumerate().find(|(index, _)| {
+                self.support_by_machine(parent).is_none_or(|is_supported| is_supported[*index])
+                    && !native_support.iter().any(|is_supported| is_supported[*index])
             });
-            if let Some((_, machine)) = lacking {
+            if let Some((_, machine)) = unsupported_machine {
                 let name = parent.strip_suffix('/').unwrap_or("the project");
                 lock.warn(format!(
                     "{name} may not run on {machine}, because the lock has its optional packages only for other platforms; delete node_modules and the lock, and make the lock again"
@@ -69,7 +70,7 @@ impl OptionalDependencies {
     /// Finds the folder of the dependency `child` as Node.js does, by searching `node_modules` in `parent` and then in each of its
     /// ancestors.
     fn path_of(&self, parent: &str, child: &str) -> Option<String> {
-        let ends = parent.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]);
+        let ends = parent.rmatch_indices('/').map(|(offset, _)| offset + 1).chain([0]);
         ends.map(|end| format!("{}node_modules/{child}/", &parent[..end]))
             .find(|path| self.platforms.contains_key(path))
     }

@@ -81,44 +81,44 @@ impl Lock {
         check_count(self.warnings.len())
     }
 
-    pub(super) fn leave_out(&mut self, what: &str, source: &str) -> Result<(), String> {
+    pub(super) fn leave_out(&mut self, label: &str, source: &str) -> Result<(), String> {
         self.warn(format!(
-            "{what} is left out, because it comes from {source}; carry it separately"
+            "{label} is left out, because it comes from {source}; carry it separately"
         ))
     }
 
-    /// Returns the hashes in `stated` (each `ALGORITHM:HEX`) that use a supported algorithm. Fails if such a hash is malformed.
+    /// Returns the hashes in `locked_hashes` (each `ALGORITHM:HEX`) that use a supported algorithm. Fails if such a hash is malformed.
     pub(super) fn supported_hashes(
         &mut self,
         name: &ArtifactName,
-        stated: &[String],
+        locked_hashes: &[String],
     ) -> Result<Vec<String>, String> {
-        let mut usable = Vec::new();
-        for hash in stated.iter().map(|hash| hash.to_ascii_lowercase()) {
+        let mut usable_hashes = Vec::new();
+        for hash in locked_hashes.iter().map(|hash| hash.to_ascii_lowercase()) {
             if hash
                 .split_once(':')
                 .is_none_or(|(algorithm, _)| matches!(algorithm, "sha1" | "sha256" | "sha512"))
             {
                 hash.parse::<Digest>()
                     .map_err(|()| format!("{name} has a malformed hash; make the lock again"))?;
-                usable.push(hash);
+                usable_hashes.push(hash);
             }
         }
-        if usable.is_empty() && !stated.is_empty() {
+        if usable_hashes.is_empty() && !locked_hashes.is_empty() {
             self.warn(format!(
                 "the hashes of {name} are not checked, because none is SHA-1, SHA-256 or SHA-512"
             ))?;
         }
-        Ok(usable)
+        Ok(usable_hashes)
     }
 
     /// Adds a package whose files the lock file lists, retaining only the files that a target machine needs. Warns about each machine that
     /// has no usable file, and skips the package if no file remains.
     pub(super) fn add_with_files(&mut self, mut package: LockedPackage) -> Result<(), String> {
-        let all = std::mem::take(&mut package.files);
-        let mut needed = BTreeMap::new();
+        let all_files = std::mem::take(&mut package.files);
+        let mut needed_files = BTreeMap::new();
         for machine in std::mem::take(&mut package.machines) {
-            let names = package.files_for(&machine, all.keys().map(String::as_str));
+            let names = package.files_for(&machine, all_files.keys().map(String::as_str));
             if names.is_empty() {
                 // Warn instead of failing, because the package may belong to an extra that is only installed on other platforms.
                 self.warn(format!(
@@ -126,12 +126,13 @@ impl Lock {
                     package.name
                 ))?;
             } else {
-                needed.extend(names.into_iter().filter_map(|name| all.get_key_value(name)));
+                needed_files
+                    .extend(names.into_iter().filter_map(|name| all_files.get_key_value(name)));
                 package.machines.push(machine);
             }
         }
         package.files =
-            needed.into_iter().map(|(name, hashes)| (name.clone(), hashes.clone())).collect();
+            needed_files.into_iter().map(|(name, hashes)| (name.clone(), hashes.clone())).collect();
         if package.files.is_empty() { Ok(()) } else { self.add(package) }
     }
 }
@@ -143,12 +144,13 @@ impl LockedPackage {
         version: &str,
         machines: Vec<Machine>,
     ) -> Result<Self, String> {
-        let is_plain = |text: &str, signs: &str| {
-            text.chars()
-                .all(|character| character.is_ascii_alphanumeric() || signs.contains(character))
+        let is_plain = |text: &str, punctuation: &str| {
+            text.chars().all(|character| {
+                character.is_ascii_alphanumeric() || punctuation.contains(character)
+            })
         };
-        let read = format!("{kind}:{name}@{version}").parse::<ArtifactName>().ok();
-        let name = read
+        let parsed_name = format!("{kind}:{name}@{version}").parse::<ArtifactName>().ok();
+        let name = parsed_name
             .filter(|parsed| {
                 parsed.version.as_deref() == Some(version)
                     && is_plain(name, "@/-_.~!*'()")
@@ -180,68 +182,71 @@ impl LockedPackage {
     /// Returns the `offered` versions that match the pinned version, best first. As in pip, the Python pin `==1.0` also matches `1.0.0`,
     /// and prefers `1.0+cpu`.
     pub fn versions_among<'a>(&self, offered: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-        let rank = |text: &str| text.parse::<Version>().ok().filter(|_| self.is_python());
-        let pinned = self.name.version.as_deref().unwrap_or_default();
-        let pinned_rank = rank(pinned);
-        let mut found: Vec<_> = offered.map(|text| (rank(text), text)).collect();
-        found.retain(|(other, text)| {
-            let both = pinned_rank.as_ref().zip(other.clone());
-            *text == pinned
-                || both.is_some_and(|(pinned_rank, other)| {
-                    *pinned_rank == other || *pinned_rank == other.without_local()
+        let parse_version = |text: &str| text.parse::<Version>().ok().filter(|_| self.is_python());
+        let pinned_text = self.name.version.as_deref().unwrap_or_default();
+        let pinned_version = parse_version(pinned_text);
+        let mut candidates: Vec<_> = offered.map(|text| (parse_version(text), text)).collect();
+        candidates.retain(|(candidate, text)| {
+            let pair = pinned_version.as_ref().zip(candidate.clone());
+            *text == pinned_text
+                || pair.is_some_and(|(pinned_version, candidate)| {
+                    *pinned_version == candidate || *pinned_version == candidate.without_local()
                 })
         });
-        found.sort();
-        found.dedup();
-        found.into_iter().rev().map(|(_, text)| text).collect()
+        candidates.sort();
+        candidates.dedup();
+        candidates.into_iter().rev().map(|(_, text)| text).collect()
     }
 
     /// Selects the files that the target machines need, and returns one flag per `offered` file. An error is a sentence fragment such as
     /// `lacks FILE`, which the caller prefixes with the package name.
     pub fn choose(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
-        let locked: Vec<_> = self.files.keys().map(String::as_str).collect();
-        let mut absent = locked.iter().filter(|name| !offered.iter().any(|file| file.0 == **name));
-        if let Some(name) = absent.find(|name| !self.is_optional(name, &locked)) {
+        let locked_files: Vec<_> = self.files.keys().map(String::as_str).collect();
+        let mut missing_files =
+            locked_files.iter().filter(|name| !offered.iter().any(|file| file.0 == **name));
+        if let Some(name) = missing_files.find(|name| !self.is_optional(name, &locked_files)) {
             return Err(format!("lacks {name}"));
         }
-        let named = offered
+        let candidates = offered
             .iter()
             .filter(|(name, _)| self.files.is_empty() || self.files.contains_key(*name));
-        let (right, wrong): (Vec<OfferedFile<'_>>, Vec<_>) =
-            named.copied().partition(|file| self.may_match(*file));
-        let mut needed = Vec::new();
+        let (matching_files, mismatched_files): (Vec<OfferedFile<'_>>, Vec<_>) =
+            candidates.copied().partition(|file| self.may_match(*file));
+        let mut needed_names = Vec::new();
         for machine in &self.machines {
-            let [usable, changed] = [&right, &wrong]
+            let [usable_names, mismatched_names] = [&matching_files, &mismatched_files]
                 .map(|files| self.files_for(machine, files.iter().map(|(name, _)| *name)));
             // A hash mismatch is an error only if the machine has no other usable file, or if the lock file lists this file by name. In
             // other cases pip just skips the file.
-            let is_fault =
-                |name: &&str| usable.is_empty() || !self.files.is_empty() && !usable.contains(name);
-            if let Some(name) = changed.into_iter().find(is_fault) {
+            let is_error = |name: &&str| {
+                usable_names.is_empty() || !self.files.is_empty() && !usable_names.contains(name)
+            };
+            if let Some(name) = mismatched_names.into_iter().find(is_error) {
                 return Err(format!(
                     "has another hash than the lock allows, for {name}; check that the lock was made with this index"
                 ));
-            } else if usable.is_empty() {
+            } else if usable_names.is_empty() {
                 let option = if self.is_wheel_only { "--only-binary, " } else { "" };
                 return Err(format!(
                     "has no file for {machine}; check {option}--platform and --python"
                 ));
             }
-            needed.extend(usable);
+            needed_names.extend(usable_names);
         }
-        let is_taken = |file: &OfferedFile<'_>| {
-            needed.contains(&file.0)
-                && right.contains(file)
-                && (self.is_known_allowed(*file) || !self.is_optional(file.0, &needed))
+        let is_selected = |file: &OfferedFile<'_>| {
+            needed_names.contains(&file.0)
+                && matching_files.contains(file)
+                && (self.is_known_allowed(*file) || !self.is_optional(file.0, &needed_names))
         };
-        Ok(offered.iter().map(is_taken).collect())
+        Ok(offered.iter().map(is_selected).collect())
     }
 
-    /// Whether `file` may be missing without causing an error. True if it is a source archive and `chosen` has a wheel for every target
+    /// Whether `file` may be missing without causing an error. True if it is a source archive and `selected_files` has a wheel for every target
     /// machine. The archive is then only a fallback, for example on a musl system when the wheels need glibc.
-    pub(crate) fn is_optional(&self, file: &str, chosen: &[&str]) -> bool {
+    pub(crate) fn is_optional(&self, file: &str, selected_files: &[&str]) -> bool {
         let has_wheel = |machine: &Machine| {
-            !machine.is_any_platform() && chosen.iter().any(|name| machine.supports_wheel(name))
+            !machine.is_any_platform()
+                && selected_files.iter().any(|name| machine.supports_wheel(name))
         };
         !self.is_built_distribution(file) && self.machines.iter().all(has_wheel)
     }
@@ -288,16 +293,17 @@ impl LockedPackage {
         machine: &Machine,
         names: impl Iterator<Item = &'a str>,
     ) -> Vec<&'a str> {
-        let (mut chosen, sources): (Vec<_>, Vec<_>) =
+        let (mut selected_files, sources): (Vec<_>, Vec<_>) =
             names.partition(|name| self.is_built_distribution(name));
-        chosen.retain(|name| !self.is_source_only && machine.supports_wheel(name));
-        let has_wheel = |machine: &Machine| chosen.iter().any(|name| machine.supports_wheel(name));
+        selected_files.retain(|name| !self.is_source_only && machine.supports_wheel(name));
+        let has_wheel =
+            |machine: &Machine| selected_files.iter().any(|name| machine.supports_wheel(name));
         let needs_source =
             machine.is_any_platform() || !machine.with_each_libc().iter().all(has_wheel);
         if needs_source && !self.is_wheel_only {
-            chosen.extend(sources);
+            selected_files.extend(sources);
         }
-        chosen
+        selected_files
     }
 }
 
@@ -325,17 +331,17 @@ pub(super) fn normalize_name(name: &str) -> String {
 }
 
 /// Fails if a lock has more than [`MAX_PACKAGES`] packages.
-pub(super) fn check_count(packages: usize) -> Result<(), String> {
-    if packages > MAX_PACKAGES {
+pub(super) fn check_count(package_count: usize) -> Result<(), String> {
+    if package_count > MAX_PACKAGES {
         return Err(format!("it has more than {MAX_PACKAGES} packages; split it"));
     }
     Ok(())
 }
 
-fn serialize_name<S: Serializer>(name: &ArtifactName, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(name)
+fn serialize_name<S: Serializer>(name: &ArtifactName, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(name)
 }
 
-fn deserialize_name<'a, D: Deserializer<'a>>(from: D) -> Result<ArtifactName, D::Error> {
-    String::deserialize(from)?.parse().map_err(D::Error::custom)
+fn deserialize_name<'a, D: Deserializer<'a>>(deserializer: D) -> Result<ArtifactName, D::Error> {
+    String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
 }

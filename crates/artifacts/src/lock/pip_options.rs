@@ -32,18 +32,18 @@ const EXACT_MATCH_OPTIONS: [&str; 8] =
     ["-c", "-C", "-e", "-f", "-i", "-r", "--global-option", "--install-option"];
 
 /// Expands a possibly abbreviated option to its full name, as pip does.
-pub(super) fn expand_option(typed: &str) -> Result<&str, String> {
-    if LONG_OPTIONS.contains(&typed) || EXACT_MATCH_OPTIONS.contains(&typed) {
-        return Ok(typed);
+pub(super) fn expand_option(input: &str) -> Result<&str, String> {
+    if LONG_OPTIONS.contains(&input) || EXACT_MATCH_OPTIONS.contains(&input) {
+        return Ok(input);
     }
-    let mut meant =
-        LONG_OPTIONS.into_iter().filter(|option| typed.len() > 2 && option.starts_with(typed));
-    match (meant.next(), meant.next()) {
+    let mut candidates =
+        LONG_OPTIONS.into_iter().filter(|option| input.len() > 2 && option.starts_with(input));
+    match (candidates.next(), candidates.next()) {
         (Some(option), None) => Ok(option),
         (Some(first), Some(second)) => {
-            Err(format!("{typed} may stand for {first} or {second}; write it in full"))
+            Err(format!("{input} may stand for {first} or {second}; write it in full"))
         }
-        (None, _) => Err(format!("{typed:.40} is no option of a requirements file; take it out")),
+        (None, _) => Err(format!("{input:.40} is no option of a requirements file; take it out")),
     }
 }
 

@@ -73,8 +73,8 @@ fn major_version(version: &str) -> Result<u8, String> {
     major.ok_or_else(|| format!("lockfileVersion {version:.20} of pnpm is not read, only 5 to 9; make the lock with pnpm 10"))
 }
 
-fn text_before(text: &str, sign: char) -> &str {
-    text.split(sign).next().unwrap_or_default()
+fn text_before(text: &str, separator: char) -> &str {
+    text.split(separator).next().unwrap_or_default()
 }
 
 impl Package {

@@ -62,8 +62,8 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut packages = Vec::new();
     let mut metadata = Metadata::default();
     for_each_part(text, |part: Part| {
-        if let Some(found) = part.metadata {
-            metadata = found;
+        if let Some(part_metadata) = part.metadata {
+            metadata = part_metadata;
         }
         packages.extend(part.package);
         check_count(packages.len())
@@ -75,9 +75,9 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
         ));
     }
     // `metadata.files` has one list for all versions of a package, so group the files by the version in their names.
-    let mut listed = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+    let mut files_by_package = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
     for (name, files) in metadata.files {
-        let versions = listed.entry(normalize_name(&name)).or_default();
+        let versions = files_by_package.entry(normalize_name(&name)).or_default();
         for archive in files {
             let version = version_of(&archive.file).and_then(|text| text.parse::<Version>().ok());
             versions.entry(version).or_default().push(archive);
@@ -85,9 +85,9 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     }
     let mut lock = Lock::default();
     for mut package in packages {
-        if let Some(versions) = listed.get_mut(&normalize_name(&package.name)) {
-            let pinned = package.version.parse::<Version>().ok();
-            package.files.extend(versions.remove(&pinned).unwrap_or_default());
+        if let Some(versions) = files_by_package.get_mut(&normalize_name(&package.name)) {
+            let pinned_version = package.version.parse::<Version>().ok();
+            package.files.extend(versions.remove(&pinned_version).unwrap_or_default());
         }
         package.add_to(&mut lock, machines)?;
     }
@@ -96,20 +96,20 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 
 impl Package {
     fn add_to(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
-        let mut users = Vec::new();
+        let mut target_machines = Vec::new();
         for machine in machines {
             if self.is_needed_by(machine)? {
-                users.push(machine.clone());
+                target_machines.push(machine.clone());
             }
         }
         let kind = self.source.kind.to_ascii_lowercase();
-        if users.is_empty() || kind == "directory" {
+        if target_machines.is_empty() || kind == "directory" {
             return Ok(());
         } else if !matches!(&*kind, "" | "legacy" | "pypi") {
             let source = if kind == "file" { "a path" } else { "a URL" };
             return lock.leave_out(&format!("pypi:{:.200}", self.name), source);
         }
-        let mut package = LockedPackage::new("pypi", &self.name, &self.version, users)?;
+        let mut package = LockedPackage::new("pypi", &self.name, &self.version, target_machines)?;
         package.indexes.push(strip_url_secrets(&self.source.url).unwrap_or_default());
         // Poetry also lists files that it cannot install, such as installers for Windows.
         for Archive { file, hash } in
@@ -123,20 +123,20 @@ impl Package {
     }
 
     fn is_needed_by(&self, machine: &Machine) -> Result<bool, String> {
-        let holds = |marker: &str| match marker {
+        let marker_matches = |marker: &str| match marker {
             "" | "*" => Ok(true),
             "<empty>" => Ok(false),
             _ => may_match(Some(marker), machine),
         };
         match &self.markers {
-            Some(Markers::ForAll(marker)) => holds(marker),
+            Some(Markers::ForAll(marker)) => marker_matches(marker),
             // Evaluate the markers only if every dependency group has one. A group without a marker needs the package on every machine.
             Some(Markers::ByGroup(markers))
                 if self.groups.iter().all(|group| markers.contains_key(group)) =>
             {
                 markers
                     .values()
-                    .try_fold(false, |is_needed, marker| Ok(is_needed || holds(marker)?))
+                    .try_fold(false, |is_needed, marker| Ok(is_needed || marker_matches(marker)?))
             }
             _ => Ok(true),
         }

@@ -53,8 +53,8 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 
 impl Package {
     fn add_to(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
-        let users = matching_machines(self.marker.as_deref(), machines)?;
-        if users.is_empty() || self.directory.is_some() {
+        let target_machines = matching_machines(self.marker.as_deref(), machines)?;
+        if target_machines.is_empty() || self.directory.is_some() {
             return Ok(());
         }
         let archives = || {
@@ -63,21 +63,21 @@ impl Package {
                 .chain(&self.sdist)
                 .filter(|archive| strip_url_secrets(&archive.url).is_some())
         };
-        let Some(first) = archives().next() else {
+        let Some(first_archive) = archives().next() else {
             return lock.leave_out(&format!("pypi:{}", self.name), "a URL or a path");
         };
-        let version = self.version.clone().or_else(|| version_of(&first.file_name()));
+        let version = self.version.clone().or_else(|| version_of(&first_archive.file_name()));
         let mut package =
-            LockedPackage::new("pypi", &self.name, &version.unwrap_or_default(), users)?;
+            LockedPackage::new("pypi", &self.name, &version.unwrap_or_default(), target_machines)?;
         package.indexes.push(self.index.as_deref().and_then(strip_url_secrets).unwrap_or_default());
         for archive in archives() {
-            let stated: Vec<_> = archive
+            let locked_hashes: Vec<_> = archive
                 .hashes
                 .iter()
                 .map(|(algorithm, hex)| format!("{algorithm}:{hex}"))
                 .collect();
             // The hashes are sorted by algorithm name (`sha1`, `sha256`, `sha512`), so the last one is the strongest.
-            let strongest = lock.supported_hashes(&package.name, &stated)?.pop();
+            let strongest = lock.supported_hashes(&package.name, &locked_hashes)?.pop();
             package.files.insert(archive.file_name(), Vec::from_iter(strongest));
         }
         lock.add_with_files(package)

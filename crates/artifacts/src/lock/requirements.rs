@@ -50,7 +50,7 @@ struct RequirementsReader<'a> {
     extra_indexes: Vec<String>,
     formats: FormatControl,
     /// The total size in bytes of the requirements files read so far.
-    bytes: usize,
+    bytes_read: usize,
 }
 
 impl RequirementsReader<'_> {
@@ -60,29 +60,30 @@ impl RequirementsReader<'_> {
         text: &str,
         load: &dyn Fn(&Path) -> Result<String, String>,
     ) -> Result<(), String> {
-        self.bytes += text.len();
-        if self.bytes > MAX_FILE_BYTES {
+        self.bytes_read += text.len();
+        if self.bytes_read > MAX_FILE_BYTES {
             return Err(format!(
                 "{}: with it, the requirements are longer than {} MiB; split them",
                 path.display(),
                 MAX_FILE_BYTES >> 20
             ));
         }
-        for (number, line) in logical_lines(text) {
-            let place = format!("{}: line {number}", path.display());
-            let known = self.files.len();
-            self.read_line(path, &place, &line)
-                .map_err(|why| format_parse_error(path, text, format!("line {number}: {why}")))?;
+        for (line_number, line) in logical_lines(text) {
+            let location = format!("{}: line {line_number}", path.display());
+            let old_file_count = self.files.len();
+            self.read_line(path, &location, &line).map_err(|reason| {
+                format_parse_error(path, text, format!("line {line_number}: {reason}"))
+            })?;
             // Read a file included with `-r` before the next line, because the order of options matters.
-            let included = self.files[known..].to_vec();
-            for path in included {
+            let included_files = self.files[old_file_count..].to_vec();
+            for path in included_files {
                 self.read_file(&path, &normalize_newlines(&load(&path)?), load)?;
             }
         }
         Ok(())
     }
 
-    fn read_line(&mut self, path: &Path, place: &str, line: &str) -> Result<(), String> {
+    fn read_line(&mut self, path: &Path, location: &str, line: &str) -> Result<(), String> {
         if line.len() > MAX_ENTRY_BYTES {
             return Err("the entry that begins here is too large; make the lock again".into());
         }
@@ -98,7 +99,7 @@ impl RequirementsReader<'_> {
                 }
                 "--hash" => hashes.push(value.to_owned()),
                 "-r" | "--requirement" => self.include(path, value)?,
-                "-e" | "--editable" => self.skip_direct_reference(place, value)?,
+                "-e" | "--editable" => self.skip_direct_reference(location, value)?,
                 "-i" | "--index-url" | "--pypi-url" => {
                     self.index = strip_url_secrets(value).unwrap_or_default();
                 }
@@ -111,18 +112,18 @@ impl RequirementsReader<'_> {
                 "--no-binary" => self.formats.no_binary(value)?,
                 "--only-binary" => self.formats.only_binary(value)?,
                 "-f" | "--find-links" => self.lock.warn(format!(
-                    "{place}: --find-links is ignored, so all packages must be in an index"
+                    "{location}: --find-links is ignored, so all packages must be in an index"
                 ))?,
                 // Ignore the remaining options, which do not affect the files that a pinned version needs.
                 _ => {}
             }
         }
-        self.add_requirement(place, requirement.trim(), &hashes)
+        self.add_requirement(location, requirement.trim(), &hashes)
     }
 
     fn add_requirement(
         &mut self,
-        place: &str,
+        location: &str,
         text: &str,
         hashes: &[String],
     ) -> Result<(), String> {
@@ -145,7 +146,7 @@ impl RequirementsReader<'_> {
             || pin.contains("://")
             || is_archive
         {
-            self.skip_direct_reference(place, pin)?;
+            self.skip_direct_reference(location, pin)?;
         } else if !text.is_empty() {
             let version = exact_version(rest).ok_or_else(|| format!(
                 "`{name:.200}` has no exact version; write NAME==VERSION, or make a lock with `uv pip compile`, `pip-compile` or `pip freeze`. In a list of names, each line begins with / or a kind such as pypi:"
@@ -164,27 +165,27 @@ impl RequirementsReader<'_> {
         Ok(())
     }
 
-    /// Skips a requirement whose `source` is a URL or a path, with a warning that names it as `what`. A path inside the project gets no
+    /// Skips a requirement whose `source` is a URL or a path, with a warning that names it as `label`. A path inside the project gets no
     /// warning, because it ships with the project.
-    fn skip_direct_reference(&mut self, what: &str, source: &str) -> Result<(), String> {
+    fn skip_direct_reference(&mut self, label: &str, source: &str) -> Result<(), String> {
         if source.starts_with(['/', '\\'])
             || source.starts_with("..")
             || source.starts_with("file:/")
         {
-            self.lock.leave_out(what, "a path")?;
+            self.lock.leave_out(label, "a path")?;
         } else if source.contains("://") || source.starts_with("git+") {
-            self.lock.leave_out(what, "a URL")?;
+            self.lock.leave_out(label, "a URL")?;
         }
         Ok(())
     }
 
-    fn include(&mut self, from: &Path, name: &str) -> Result<(), String> {
+    fn include(&mut self, including_file: &Path, name: &str) -> Result<(), String> {
         if name.contains("://") || name.is_empty() {
             return Err(
                 "-r must name a local file, because no other server than the node is asked".into(),
             );
         }
-        let path = from.with_file_name(name.replace('\\', "/"));
+        let path = including_file.with_file_name(name.replace('\\', "/"));
         if self.files.len() >= MAX_FILES {
             return Err(format!(
                 "-r includes more than {MAX_FILES} files; check that they do not include each other"
@@ -203,20 +204,20 @@ fn logical_lines(text: &str) -> impl Iterator<Item = (usize, String)> {
         .map(|line| split_at_word(line.trim_start_matches('\u{feff}'), '#').0.trim_end());
     let mut parts = (1_usize..).zip(parts);
     std::iter::from_fn(move || {
-        let (number, mut part) = parts.find(|(_, part)| !part.is_empty())?;
+        let (line_number, mut part) = parts.find(|(_, part)| !part.is_empty())?;
         let mut line = String::new();
         while let Some(continued) = part.strip_suffix('\\') {
             line.push_str(continued);
             part = parts.next().map_or("", |(_, part)| part);
         }
         line.push_str(part);
-        Some((number, line))
+        Some((line_number, line))
     })
 }
 
-/// Splits `text` before the first word that starts with the character `sign`.
-fn split_at_word(text: &str, sign: char) -> (&str, &str) {
-    let mut splits = text.match_indices(sign).map(|(at, _)| text.split_at(at));
+/// Splits `text` before the first word that starts with the character `first_char`.
+fn split_at_word(text: &str, first_char: char) -> (&str, &str) {
+    let mut splits = text.match_indices(first_char).map(|(offset, _)| text.split_at(offset));
     splits
         .find(|(before, _)| before.is_empty() || before.ends_with(char::is_whitespace))
         .unwrap_or((text, ""))
@@ -228,7 +229,7 @@ fn parse_options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
         let end = if rest.strip_prefix('-')?.starts_with('-') {
             rest.find(|character: char| character == '=' || character.is_whitespace())
         } else {
-            rest.char_indices().nth(2).map(|(at, _)| at)
+            rest.char_indices().nth(2).map(|(offset, _)| offset)
         };
         let (option, after) = rest.split_at(end.unwrap_or(rest.len()));
         let (value, next) = split_at_word(after, '-');
@@ -238,9 +239,9 @@ fn parse_options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 fn exact_version(specifiers: &str) -> Option<&str> {
-    let all = specifiers.trim_start_matches('(').trim_end_matches(')').split(',');
-    let mut exact = all.filter_map(|clause| {
+    let clauses = specifiers.trim_start_matches('(').trim_end_matches(')').split(',');
+    let mut exact_versions = clauses.filter_map(|clause| {
         Some(clause.trim().strip_prefix("==")?.trim_start_matches('=').trim())
     });
-    exact.find(|version| !version.is_empty() && !version.contains('*'))
+    exact_versions.find(|version| !version.is_empty() && !version.contains('*'))
 }

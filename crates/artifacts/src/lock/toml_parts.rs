@@ -12,34 +12,39 @@ const MAX_PART_TOKENS: usize = 500_000;
 /// Maximum number of TOML tokens in the whole file, excluding whitespace. This bounds the parser's memory use.
 const MAX_TOKENS: usize = 6_000_000;
 
-/// Parses a TOML lock file section by section. Calls `take` for the preamble, and then once for each package.
+/// Parses a TOML lock file section by section. Calls `visit` for the preamble, and then once for each package.
 pub(super) fn for_each_part<T: DeserializeOwned>(
     text: &str,
-    mut take: impl FnMut(T) -> Result<(), String>,
+    mut visit: impl FnMut(T) -> Result<(), String>,
 ) -> Result<(), String> {
     let mut start = 0;
     let mut part_tokens = 0;
-    let mut tokens = 0;
+    let mut total_tokens = 0;
     for token in Source::new(text).lex() {
-        let at = token.span().start();
-        if token.kind() == TokenKind::LeftSquareBracket && text.get(at..).is_some_and(is_package) {
-            take(parse(text, start..at)?)?;
-            start = at;
+        let offset = token.span().start();
+        if token.kind() == TokenKind::LeftSquareBracket
+            && text.get(offset..).is_some_and(is_package)
+        {
+            visit(parse(text, start..offset)?)?;
+            start = offset;
             part_tokens = 0;
         }
         part_tokens += 1;
-        tokens += usize::from(!matches!(token.kind(), TokenKind::Whitespace | TokenKind::Newline));
-        if part_tokens > MAX_PART_TOKENS || at - start > MAX_ENTRY_BYTES {
+        total_tokens +=
+            usize::from(!matches!(token.kind(), TokenKind::Whitespace | TokenKind::Newline));
+        if part_tokens > MAX_PART_TOKENS || offset - start > MAX_ENTRY_BYTES {
             return Err(format_error_at(text, start, "the entry that begins here is too large"));
-        } else if tokens > MAX_TOKENS {
+        } else if total_tokens > MAX_TOKENS {
             return Err("it has too many values; convert it to requirements".into());
         }
     }
-    take(parse(text, start..text.len())?)
+    visit(parse(text, start..text.len())?)
 }
 
 fn is_package(rest: &str) -> bool {
-    ["[[package]]", "[[packages]]", "[[distribution]]"].iter().any(|head| rest.starts_with(head))
+    ["[[package]]", "[[packages]]", "[[distribution]]"]
+        .iter()
+        .any(|header| rest.starts_with(header))
 }
 
 fn parse<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, String> {
@@ -49,8 +54,8 @@ fn parse<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, Strin
     })
 }
 
-/// Formats the message for an error at the byte offset `at`. Gives the line number but not the line's text, which may contain a password.
-fn format_error_at(text: &str, at: usize, what: &str) -> String {
-    let line = text.get(..at).unwrap_or_default().split('\n').count();
-    format!("line {line}: {what:.200}; make the lock again")
+/// Formats the message for an error at the byte offset `offset`. Gives the line number but not the line's text, which may contain a password.
+fn format_error_at(text: &str, offset: usize, message: &str) -> String {
+    let line_number = text.get(..offset).unwrap_or_default().split('\n').count();
+    format!("line {line_number}: {message:.200}; make the lock again")
 }

@@ -22,7 +22,7 @@ enum Expected {
 /// Calls `visit` for each value in every YAML document in `text`.
 pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
     let mut keys = Vec::new();
-    let mut open = Vec::new();
+    let mut collection_stack = Vec::new();
     for parsed in Parser::new_from_str(text) {
         let (event, _) = parsed.map_err(|error| {
             format!("line {}: {:.200}; make the lock again", error.marker().line(), error.info())
@@ -32,22 +32,22 @@ pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), Strin
         }
         let value: &str = match &event {
             Event::MappingStart { .. } => {
-                open.push(Expected::Key);
+                collection_stack.push(Expected::Key);
                 continue;
             }
             Event::SequenceStart { .. } => {
-                open.push(Expected::Item);
+                collection_stack.push(Expected::Item);
                 continue;
             }
             Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
-                open.pop();
+                collection_stack.pop();
                 ""
             }
             Event::Alias { .. } => "",
             Event::Scalar { value, .. } => value,
             _ => continue,
         };
-        match open.last_mut() {
+        match collection_stack.last_mut() {
             Some(next) if *next == Expected::Key => {
                 keys.push(value.to_owned());
                 *next = Expected::Value;
@@ -64,18 +64,19 @@ pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), Strin
 }
 
 pub(super) fn walk_json(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
-    let mut walker = JsonWalker { keys: Vec::new(), visit, refusal: None };
+    let mut walker = JsonWalker { keys: Vec::new(), visit, visit_error: None };
     let mut parser = serde_json::Deserializer::from_str(text);
-    let walked = parser.deserialize_any(&mut walker).and_then(|()| parser.end());
-    walked
-        .map_err(|error| walker.refusal.unwrap_or_else(|| format!("{error}; make the lock again")))
+    let result = parser.deserialize_any(&mut walker).and_then(|()| parser.end());
+    result.map_err(|error| {
+        walker.visit_error.unwrap_or_else(|| format!("{error}; make the lock again"))
+    })
 }
 
 struct JsonWalker<'a> {
     keys: Vec<String>,
     visit: ValueVisitor<'a>,
     /// The error returned by `visit`. It is saved here because the JSON parser would append a position to the message.
-    refusal: Option<String>,
+    visit_error: Option<String>,
 }
 
 impl<'de> DeserializeSeed<'de> for &mut JsonWalker<'_> {
@@ -94,8 +95,8 @@ impl<'de> Visitor<'de> for &mut JsonWalker<'_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
-        self.refusal = (self.visit)(&self.keys, value).err();
-        self.refusal.as_ref().map_or(Ok(()), |why| Err(E::custom(why)))
+        self.visit_error = (self.visit)(&self.keys, value).err();
+        self.visit_error.as_ref().map_or(Ok(()), |reason| Err(E::custom(reason)))
     }
 
     fn visit_unit<E: Error>(self) -> Result<(), E> {

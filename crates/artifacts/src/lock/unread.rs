@@ -63,35 +63,38 @@ const LINE_FORMATS: Formats = &[
 
 /// Identifies an unsupported format, and returns its name and advice for the user. The supported lock formats must be ruled out first.
 pub(super) fn detect_unsupported(text: &str) -> Option<(&'static str, &'static str)> {
-    let first = content_lines(text).next()?;
+    let first_line = content_lines(text).next()?;
     let is_json = is_json(text);
-    let has = |mark: &&str| {
+    let has_marker = |marker: &&str| {
         if is_json {
-            text.contains(&format!("\"{mark}\""))
+            text.contains(&format!("\"{marker}\""))
         } else {
-            text.contains(mark)
-                && text.split(['\n', '\r']).any(|line| line.trim_start().starts_with(mark))
+            text.contains(marker)
+                && text.split(['\n', '\r']).any(|line| line.trim_start().starts_with(marker))
         }
     };
     let formats = if is_json { JSON_FORMATS } else { LINE_FORMATS };
-    if let Some(&(_, name, advice)) = formats.iter().find(|(marks, ..)| marks.iter().all(has)) {
+    if let Some(&(_, name, advice)) =
+        formats.iter().find(|(markers, ..)| markers.iter().all(has_marker))
+    {
         return Some((name, advice));
     }
-    let key =
-        first.split(|sign: char| !sign.is_ascii_alphanumeric() && !"-_".contains(sign)).next()?;
-    let rest = first.strip_prefix(key)?;
+    let key = first_line
+        .split(|character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character))
+        .next()?;
+    let rest = first_line.strip_prefix(key)?;
     let is_kind = straightway_mirrors::named(key).is_some() || key.eq_ignore_ascii_case("ollama");
-    let name = if first.contains(" h1:") {
+    let name = if first_line.contains(" h1:") {
         return Some(("go.sum", USE_CLIENT_ADVICE));
-    } else if first.starts_with('<') {
+    } else if first_line.starts_with('<') {
         "HTML or XML"
-    } else if first == "[" || first.starts_with("[{") {
+    } else if first_line == "[" || first_line.starts_with("[{") {
         "a list in JSON"
     } else if text.contains('[')
         && content_lines(text).any(|line| line.starts_with('[') && line.ends_with(']'))
     {
         "TOML or INI of another tool"
-    } else if first == "---" || !is_kind && (rest == ":" || rest.starts_with(": ")) {
+    } else if first_line == "---" || !is_kind && (rest == ":" || rest.starts_with(": ")) {
         "YAML of another tool"
     } else {
         return None;
@@ -113,16 +116,16 @@ pub(super) fn unsupported_message(text: &str) -> String {
 }
 
 /// Formats the error message for a lock file that failed to parse.
-pub(super) fn format_parse_error(path: &Path, text: &str, why: String) -> String {
-    format!("{}: {}", path.display(), diagnose_stray_text(text).unwrap_or(why))
+pub(super) fn format_parse_error(path: &Path, text: &str, parser_error: String) -> String {
+    format!("{}: {}", path.display(), diagnose_stray_text(text).unwrap_or(parser_error))
 }
 
 /// Looks for terminal colour codes, Markdown fences or merge conflict markers in a file that failed to parse. Returns a message about the
 /// first match, which is more helpful than the parser's error.
 fn diagnose_stray_text(text: &str) -> Option<String> {
     let is_json = is_json(text);
-    (1_usize..).zip(text.lines().map(str::trim_start)).find_map(|(number, line)| {
-        let what = if line.contains('\u{1b}') {
+    (1_usize..).zip(text.lines().map(str::trim_start)).find_map(|(line_number, line)| {
+        let message = if line.contains('\u{1b}') {
             "it has a terminal's colour codes; write the file again with NO_COLOR=1"
         } else if line.starts_with("```") || line.starts_with("~~~") {
             "it is a Markdown fence; take out the fences and any text around them"
@@ -133,7 +136,7 @@ fn diagnose_stray_text(text: &str) -> Option<String> {
         } else {
             return None;
         };
-        Some(format!("line {number}: {what}"))
+        Some(format!("line {line_number}: {message}"))
     })
 }
 

@@ -75,27 +75,30 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
         check_count(file.package.len())
     })?;
     let mut lock = Lock::default();
-    let reached = machines
+    let needed_packages = machines
         .iter()
         .map(|machine| file.packages_needed_by(machine))
         .collect::<Result<Vec<_>, _>>()?;
-    for (at, entry) in file.package.iter().enumerate() {
-        let users = machines.iter().zip(&reached).filter(|(_, reached)| reached.contains(&at));
-        let users: Vec<_> = users.map(|(machine, _)| machine.clone()).collect();
-        if users.is_empty() || entry.is_project_member() {
+    for (package_index, entry) in file.package.iter().enumerate() {
+        let target_machines = machines
+            .iter()
+            .zip(&needed_packages)
+            .filter(|(_, needed_packages)| needed_packages.contains(&package_index));
+        let target_machines: Vec<_> = target_machines.map(|(machine, _)| machine.clone()).collect();
+        if target_machines.is_empty() || entry.is_project_member() {
             continue;
         }
-        let Some(index) = entry.source.get("registry").and_then(|url| strip_url_secrets(url))
+        let Some(index_url) = entry.source.get("registry").and_then(|url| strip_url_secrets(url))
         else {
-            let is_remote = entry.source.values().any(|place| place.contains("://"));
+            let is_remote = entry.source.values().any(|location| location.contains("://"));
             lock.leave_out(
                 &format!("pypi:{}", entry.name),
                 if is_remote { "a URL" } else { "a path" },
             )?;
             continue;
         };
-        let mut package = LockedPackage::new("pypi", &entry.name, &entry.version, users)?;
-        package.indexes.push(index);
+        let mut package = LockedPackage::new("pypi", &entry.name, &entry.version, target_machines)?;
+        package.indexes.push(index_url);
         for Archive { url, hash } in entry.wheels.iter().chain(&entry.sdist) {
             package
                 .files
@@ -112,15 +115,16 @@ impl UvLock {
         let Manifest { requirements, dependency_groups } = &self.manifest;
         let mut pending: Vec<_> =
             requirements.iter().chain(dependency_groups.values().flatten()).collect();
-        let all =
+        let dependencies =
             self.package.iter().flat_map(Package::all_dependencies).chain(pending.iter().copied());
-        let needed: HashSet<_> = all.map(|need| &need.name).collect();
-        let mut reached = HashSet::new();
+        let dependency_names: HashSet<_> =
+            dependencies.map(|dependency| &dependency.name).collect();
+        let mut reachable = HashSet::new();
         let mut by_name = HashMap::<_, Vec<_>>::new();
-        for (at, package) in self.package.iter().enumerate() {
-            by_name.entry(&package.name).or_default().push((at, package));
-            if package.is_project_member() || !needed.contains(&package.name) {
-                reached.insert(at);
+        for (index, package) in self.package.iter().enumerate() {
+            by_name.entry(&package.name).or_default().push((index, package));
+            if package.is_project_member() || !dependency_names.contains(&package.name) {
+                reachable.insert(index);
                 pending.extend(package.all_dependencies());
             }
         }
@@ -128,16 +132,16 @@ impl UvLock {
             if !may_match(marker.as_deref(), machine)? {
                 continue;
             }
-            for (at, package) in by_name.get(name).into_iter().flatten() {
+            for (index, package) in by_name.get(name).into_iter().flatten() {
                 if version.as_ref().is_none_or(|version| *version == package.version)
                     && source.as_ref().is_none_or(|source| *source == package.source)
-                    && reached.insert(*at)
+                    && reachable.insert(*index)
                 {
                     pending.extend(package.all_dependencies());
                 }
             }
         }
-        Ok(reached)
+        Ok(reachable)
     }
 }
 

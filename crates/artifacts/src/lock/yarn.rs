@@ -14,13 +14,13 @@ pub(super) fn read_classic(text: &str, machines: &[Machine]) -> Result<Lock, Str
     let indent = |line: &str| line.len() - line.trim_start().len();
     let is_blank = |line: &str| line.trim().is_empty() || line.trim().starts_with('#');
     let mut lines = (1_usize..).zip(text.lines()).filter(|(_, line)| !is_blank(line)).peekable();
-    while let Some((number, head)) = lines.next() {
-        let patterns = head.trim().strip_suffix(':').ok_or_else(|| {
-            format!("line {number}: an entry must begin with NAME@RANGE and a colon; make the lock again")
+    while let Some((line_number, header)) = lines.next() {
+        let patterns = header.trim().strip_suffix(':').ok_or_else(|| {
+            format!("line {line_number}: an entry must begin with NAME@RANGE and a colon; make the lock again")
         })?;
         let mut entry = NpmEntry::default();
         let field_indent = lines.peek().map(|(_, line)| indent(line));
-        while let Some((_, line)) = lines.next_if(|(_, line)| indent(line) > indent(head)) {
+        while let Some((_, line)) = lines.next_if(|(_, line)| indent(line) > indent(header)) {
             if Some(indent(line)) == field_indent
                 && let Some((field, value)) = line.trim().split_once(char::is_whitespace)
             {
@@ -30,7 +30,7 @@ pub(super) fn read_classic(text: &str, machines: &[Machine]) -> Result<Lock, Str
         if let Some(entry) = classic_entry(patterns, entry) {
             entry
                 .add_to(&mut lock, machines, true)
-                .map_err(|why| format!("line {number}: {why}"))?;
+                .map_err(|reason| format!("line {line_number}: {reason}"))?;
         }
     }
     Ok(lock)
@@ -42,11 +42,14 @@ fn classic_entry(patterns: &str, mut entry: NpmEntry) -> Option<NpmEntry> {
     // Prefer an alias pattern such as `alias@npm:real@^1`, because only that form is sure to contain the package's real name.
     let (name, range) = patterns.min_by_key(|(_, range)| !range.starts_with("npm:"))?;
     let is_path =
-        ["file:", "link:", "workspace:", ".", "/"].iter().any(|start| range.starts_with(start));
+        ["file:", "link:", "workspace:", ".", "/"].iter().any(|prefix| range.starts_with(prefix));
     if is_path && entry.resolved.is_empty() {
         return None;
     }
-    entry.set("name", range.strip_prefix("npm:").map_or(name, |real| split_name(real, &['@']).0));
+    entry.set(
+        "name",
+        range.strip_prefix("npm:").map_or(name, |alias_target| split_name(alias_target, &['@']).0),
+    );
     // Older locks have only the SHA-1 at the end of the URL.
     if entry.integrity.is_empty()
         && let Some((_, hex)) = entry.resolved.rsplit_once('#').filter(|(_, hex)| hex.len() == 40)

@@ -24,9 +24,9 @@ pub(crate) struct MemberClaims {
     pub(crate) placement: Arc<Placement>,
     /// Reservations that exceed this member's assigned share, in bytes per key prefix. They cover copies that the member may still need to
     /// hold, such as after a reassignment.
-    pub(crate) retained: HashMap<Text, u64>,
+    pub(crate) retained_bytes: HashMap<Text, u64>,
     /// The key prefixes whose copies on this member are confirmed to be redundant.
-    pub(crate) released: HashSet<Text>,
+    pub(crate) released_stems: HashSet<Text>,
 }
 
 impl StemClaim {
@@ -42,38 +42,42 @@ impl MemberClaims {
     /// Restores the space reservations that the cache had before the restart.
     pub(crate) fn restore<'a>(
         is_member: bool,
-        earlier: impl Iterator<Item = (&'a str, StemClaim)>,
+        saved_claims: impl Iterator<Item = (&'a str, StemClaim)>,
     ) -> Self {
         let mut claims = Self { member: is_member.then_some(0), ..Self::default() };
-        for (stem, claim) in earlier.take_while(|_| is_member) {
+        for (stem, claim) in saved_claims.take_while(|_| is_member) {
             match claim {
-                StemClaim::Elsewhere => drop(claims.released.insert(stem.into())),
+                StemClaim::Elsewhere => drop(claims.released_stems.insert(stem.into())),
                 StemClaim::Here(0) => {}
-                StemClaim::Here(bytes) => drop(claims.retained.insert(stem.into(), bytes)),
+                StemClaim::Here(bytes) => drop(claims.retained_bytes.insert(stem.into(), bytes)),
             }
         }
         claims
     }
 
-    pub(crate) fn change_placement(&mut self, next: Arc<Placement>, member: u64) {
-        for (stem, _) in self.placement.stems.iter().filter(|(_, placed)| placed.is_replicated) {
+    pub(crate) fn change_placement(&mut self, new_placement: Arc<Placement>, member: u64) {
+        for (stem, _) in
+            self.placement.stems.iter().filter(|(_, placed_stem)| placed_stem.is_replicated)
+        {
             if let Some(share) = self
                 .placement
                 .assigned_bytes(stem, member)
-                .filter(|share| Some(*share) > next.assigned_bytes(stem, member))
+                .filter(|share| Some(*share) > new_placement.assigned_bytes(stem, member))
             {
-                let retained = self.retained.entry(stem.clone()).or_default();
-                *retained = share.max(*retained);
+                let retained_bytes = self.retained_bytes.entry(stem.clone()).or_default();
+                *retained_bytes = share.max(*retained_bytes);
             }
         }
-        let is_replicated =
-            |stem: &Text| next.stems.get(stem).is_some_and(|placed| placed.is_replicated);
-        self.retained.retain(|stem, bytes| {
-            is_replicated(stem) && Some(*bytes) > next.assigned_bytes(stem, member)
+        let is_replicated = |stem: &Text| {
+            new_placement.stems.get(stem).is_some_and(|placed_stem| placed_stem.is_replicated)
+        };
+        self.retained_bytes.retain(|stem, bytes| {
+            is_replicated(stem) && Some(*bytes) > new_placement.assigned_bytes(stem, member)
         });
-        self.released
-            .retain(|stem| is_replicated(stem) && next.assigned_bytes(stem, member).is_none());
-        self.placement = next;
+        self.released_stems.retain(|stem| {
+            is_replicated(stem) && new_placement.assigned_bytes(stem, member).is_none()
+        });
+        self.placement = new_placement;
         self.member = Some(member);
     }
 
@@ -81,12 +85,12 @@ impl MemberClaims {
     /// longer needed. Returns whether the member's space reservation has changed.
     pub(crate) fn set_needed_bytes(&mut self, stem: &str, member: u64, bytes: Option<u64>) -> bool {
         let share = self.placement.assigned_bytes(stem, member);
-        let retained = bytes.filter(|_| bytes > share);
+        let retained_bytes = bytes.filter(|_| bytes > share);
         let is_released = bytes.or(share).is_none();
-        let before = (self.retained.remove(stem), self.released.remove(stem));
-        self.retained.extend(retained.map(|bytes| (stem.into(), bytes)));
-        self.released.extend(is_released.then(|| stem.into()));
-        before != (retained, is_released)
+        let old_state = (self.retained_bytes.remove(stem), self.released_stems.remove(stem));
+        self.retained_bytes.extend(retained_bytes.map(|bytes| (stem.into(), bytes)));
+        self.released_stems.extend(is_released.then(|| stem.into()));
+        old_state != (retained_bytes, is_released)
     }
 
     /// Returns whether this node protects the key prefix `stem`, and how much space it reserves. `bytes` is the total size of the bodies
@@ -97,11 +101,11 @@ impl MemberClaims {
         // to decide whether the origin has withdrawn a file.
         let is_document =
             || self.placement.stems.get(stem).is_some_and(|placed| placed.is_document);
-        if bytes > MAX_SMALL_BYTES && self.released.contains(stem) && !is_document() {
+        if bytes > MAX_SMALL_BYTES && self.released_stems.contains(stem) && !is_document() {
             return StemClaim::Elsewhere;
         }
         let share =
-            self.placement.assigned_bytes(stem, member).max(self.retained.get(stem).copied());
+            self.placement.assigned_bytes(stem, member).max(self.retained_bytes.get(stem).copied());
         StemClaim::Here(share.unwrap_or(0).min(bytes))
     }
 }

@@ -66,10 +66,10 @@ pub(crate) struct PlacedStem {
     pub(super) is_document: bool,
     is_indivisible: bool,
     /// For each extent (byte range) of the file, a bitmask of the assigned voters. Bit `i` stands for `Placement::voters[i]`.
-    extents: Vec<u64>,
+    extent_masks: Vec<u64>,
     /// A bitmask of the voters that may fetch the response from the origin. If the body cannot be split across members, the voter that
     /// fetches it has to store all of it.
-    owners: u64,
+    owner_mask: u64,
 }
 
 /// The files to assign to voters, each identified by its stem (cache key prefix). The files of one artifact are adjacent, so that if space
@@ -77,22 +77,22 @@ pub(crate) struct PlacedStem {
 #[derive(Debug, Default)]
 pub(crate) struct WantedStems {
     stems: Vec<(Text, PlacedStem)>,
-    places: HashMap<Text, usize>,
+    index_by_stem: HashMap<Text, usize>,
 }
 
 impl WantedStems {
     /// Collects the stems (key prefixes) of all files that the ledger protects, whether kept or leased.
     pub(crate) fn from_ledger(ledger: &Ledger) -> Self {
-        let mut wanted = Self::default();
+        let mut stems = Self::default();
         for (_, item) in ledger.items().filter(|(_, item)| item.is_held()) {
-            wanted.add(item.all_files(), true);
+            stems.add(item.all_files(), true);
         }
         for lease in
             ledger.leases().values().filter(|lease| lease.phase() != LeasePhase::Unprotected)
         {
-            wanted.add(lease.files(), lease.phase() == LeasePhase::Copying);
+            stems.add(lease.files(), lease.phase() == LeasePhase::Copying);
         }
-        wanted
+        stems
     }
 
     pub(crate) fn add<'a>(
@@ -102,15 +102,15 @@ impl WantedStems {
     ) {
         for file in files {
             for (stem, bytes) in file.keys() {
-                let at = *self.places.entry(stem.clone()).or_insert_with(|| {
+                let index = *self.index_by_stem.entry(stem.clone()).or_insert_with(|| {
                     self.stems.push((stem.clone(), PlacedStem::default()));
                     self.stems.len() - 1
                 });
-                let placed = &mut self.stems[at].1;
-                placed.bytes = placed.bytes.max(bytes);
-                placed.is_replicated |= is_replicated;
-                placed.is_document |= file.role == FileRole::Document;
-                placed.is_indivisible |= file.is_indivisible && bytes > 0;
+                let placed_stem = &mut self.stems[index].1;
+                placed_stem.bytes = placed_stem.bytes.max(bytes);
+                placed_stem.is_replicated |= is_replicated;
+                placed_stem.is_document |= file.role == FileRole::Document;
+                placed_stem.is_indivisible |= file.is_indivisible && bytes > 0;
             }
         }
     }
@@ -118,71 +118,81 @@ impl WantedStems {
 
 impl Placement {
     /// Assigns up to `copies` replicas of each wanted file to `voters`, which must be sorted by ID.
-    pub(crate) fn new(wanted: WantedStems, mut voters: Vec<Voter>, copies: usize) -> Self {
+    pub(crate) fn new(wanted_stems: WantedStems, mut voters: Vec<Voter>, copies: usize) -> Self {
         voters.truncate(u64::BITS as usize);
-        let mut stems = wanted.stems;
+        let mut stems = wanted_stems.stems;
         let copies = copies.min(voters.len());
-        let total = voters.iter().map(|voter| voter.capacity.bytes).fold(0, u64::saturating_add);
+        let total_capacity =
+            voters.iter().map(|voter| voter.capacity.bytes).fold(0, u64::saturating_add);
         // Split at most four times the cluster's capacity into extents. File sizes come from requests and can be arbitrarily large, so this
         // bounds the extent lists.
-        let mut divisible = total.saturating_mul(4);
-        for (_, placed) in &mut stems {
-            let is_spread = !placed.is_indivisible
-                && (MAX_UNSPLIT_BYTES + 1..=divisible).contains(&placed.bytes);
-            divisible -= if is_spread { placed.bytes } else { 0 };
-            placed.extents = (0..if is_spread { placed.bytes.div_ceil(EXTENT_BYTES) } else { 1 })
-                .map(|_| 0)
-                .collect();
+        let mut split_budget = total_capacity.saturating_mul(4);
+        for (_, placed_stem) in &mut stems {
+            let is_split = !placed_stem.is_indivisible
+                && (MAX_UNSPLIT_BYTES + 1..=split_budget).contains(&placed_stem.bytes);
+            split_budget -= if is_split { placed_stem.bytes } else { 0 };
+            placed_stem.extent_masks =
+                (0..if is_split { placed_stem.bytes.div_ceil(EXTENT_BYTES) } else { 1 })
+                    .map(|_| 0)
+                    .collect();
         }
         let overhead = LEDGER_BASE_BYTES + stems.len() as u64 * LEDGER_BYTES_PER_STEM;
-        let mut load = VoterLoad { voters: &voters, used: vec![overhead; voters.len()] };
+        let mut load = VoterLoad { voters: &voters, used_bytes: vec![overhead; voters.len()] };
         let mut rounds = vec![
             (u64::MAX, 1, VoterPresence::Lost),
             (MAX_SMALL_BYTES, copies, VoterPresence::Lost),
         ];
-        rounds.extend((2..=copies).map(|count| (u64::MAX, count, VoterPresence::Lost)));
+        rounds.extend(
+            (2..=copies).map(|replica_count| (u64::MAX, replica_count, VoterPresence::Lost)),
+        );
         rounds.extend([
             (u64::MAX, copies / 2 + 1, VoterPresence::Answering),
             (u64::MAX, copies, VoterPresence::Silent),
         ]);
-        for (longest, count, worst) in rounds {
-            for (stem, placed) in stems.iter_mut().filter(|(_, placed)| placed.bytes <= longest) {
-                load.assign_replicas(stem, placed, count, worst);
+        for (max_bytes, replica_count, worst_presence) in rounds {
+            for (stem, placed_stem) in
+                stems.iter_mut().filter(|(_, placed_stem)| placed_stem.bytes <= max_bytes)
+            {
+                load.assign_replicas(stem, placed_stem, replica_count, worst_presence);
             }
         }
-        for (_, placed) in &mut stems {
-            placed.owners = load.owner_mask(placed);
+        for (_, placed_stem) in &mut stems {
+            placed_stem.owner_mask = load.owner_mask(placed_stem);
         }
-        let unplaced = stems.iter().map(|(_, placed)| placed.bytes_where(|holders| holders == 0));
+        let unplaced =
+            stems.iter().map(|(_, placed_stem)| placed_stem.bytes_where(|holders| holders == 0));
         let unplaced_bytes = unplaced.fold(0, u64::saturating_add);
         Self { stems: stems.into_iter().collect(), voters, copies, unplaced_bytes }
     }
 
     /// Returns the voters assigned to store the byte at `offset` of the file with the key prefix `stem`.
     pub(crate) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
-        let bits =
-            self.stems.get(stem).and_then(|placed| extent_at(&placed.extents, offset)).unwrap_or(0);
-        self.voters_in(bits)
+        let mask = self
+            .stems
+            .get(stem)
+            .and_then(|placed| extent_at(&placed.extent_masks, offset))
+            .unwrap_or(0);
+        self.voters_in(mask)
     }
 
-    fn voters_in(&self, bits: u64) -> impl Iterator<Item = &Voter> + Clone {
+    fn voters_in(&self, mask: u64) -> impl Iterator<Item = &Voter> + Clone {
         self.voters
             .iter()
             .enumerate()
-            .filter(move |(at, _)| bits >> at & 1 == 1)
+            .filter(move |(index, _)| mask >> index & 1 == 1)
             .map(|(_, voter)| voter)
     }
 
-    /// Returns the IDs of the voters assigned to store the whole range `bytes` of a file. Returns `None` if the key prefix `stem` is not in
+    /// Returns the IDs of the voters assigned to store the whole range `range` of a file. Returns `None` if the key prefix `stem` is not in
     /// this placement.
-    pub(crate) fn holders_of_range(&self, stem: &str, bytes: &Range<u64>) -> Option<Vec<u64>> {
-        let extents = &self.stems.get(stem)?.extents;
+    pub(crate) fn holders_of_range(&self, stem: &str, range: &Range<u64>) -> Option<Vec<u64>> {
+        let extents = &self.stems.get(stem)?.extent_masks;
         let indices =
-            (bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES)).take(extents.len());
-        let holder_sets = indices.filter_map(|index| extent_at(extents, index * EXTENT_BYTES));
-        let bits = holder_sets.fold(u64::MAX, |all, holders| all & holders);
+            (range.start / EXTENT_BYTES..range.end.div_ceil(EXTENT_BYTES)).take(extents.len());
+        let holder_masks = indices.filter_map(|index| extent_at(extents, index * EXTENT_BYTES));
+        let mask = holder_masks.fold(u64::MAX, |intersection, holders| intersection & holders);
         let ids = self.voters.iter().map(|voter| voter.id);
-        Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
+        Some(ids.filter(|id| mask & self.bit_of(*id) != 0).collect())
     }
 
     /// Returns the IDs of the voters that have room to fetch and store a kept body, or one slice of it. `owner_key` is the body's key, or
@@ -196,30 +206,32 @@ impl Placement {
             .rsplit_once('#')
             .and_then(|(stem, index)| Some((stem, u64::from_str_radix(index, 16).ok()?)));
         let stem = slice.map_or(owner_key, |(stem, _)| stem);
-        let body = self.stems.get(stem).filter(|placed| placed.bytes > 0);
-        let bits = body.and_then(|placed| match slice {
-            Some((_, index)) => extent_at(&placed.extents, index.saturating_mul(slice_len)),
-            None => Some(placed.owners),
+        let body = self.stems.get(stem).filter(|placed_stem| placed_stem.bytes > 0);
+        let mask = body.and_then(|placed_stem| match slice {
+            Some((_, index)) => {
+                extent_at(&placed_stem.extent_masks, index.saturating_mul(slice_len))
+            }
+            None => Some(placed_stem.owner_mask),
         });
-        self.voters_in(bits.unwrap_or(0)).map(|voter| voter.id)
+        self.voters_in(mask.unwrap_or(0)).map(|voter| voter.id)
     }
 
     /// Returns, for each extent (byte range) of the file with the key prefix `stem`, whether it is assigned to `member`.
     pub(crate) fn assigned_extents(&self, stem: &str, member: u64) -> Vec<bool> {
         let bit = self.bit_of(member);
-        let extents = self.stems.get(stem).into_iter().flat_map(|placed| &placed.extents);
+        let extents = self.stems.get(stem).into_iter().flat_map(|placed| &placed.extent_masks);
         extents.map(|holders| holders & bit != 0).collect()
     }
 
     /// Returns how many bytes of the file with the key prefix `stem` are assigned to `member`, or `None` if no part is.
     pub(crate) fn assigned_bytes(&self, stem: &str, member: u64) -> Option<u64> {
         let bit = self.bit_of(member);
-        let placed = self.stems.get(stem)?;
-        placed
-            .extents
+        let placed_stem = self.stems.get(stem)?;
+        placed_stem
+            .extent_masks
             .iter()
             .any(|holders| holders & bit != 0)
-            .then(|| placed.bytes_where(|holders| holders & bit != 0))
+            .then(|| placed_stem.bytes_where(|holders| holders & bit != 0))
     }
 
     /// Whether a member would free space by moving a file to the voters that are assigned to store it. `stem` is the file's key prefix.
@@ -233,7 +245,7 @@ impl Placement {
     /// Whether some part of the file with the key prefix `stem` is assigned to fewer than `copies` voters, for lack of space.
     pub(crate) fn lacks_room(&self, stem: &str) -> bool {
         self.stems.get(stem).is_some_and(|placed| {
-            placed.extents.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
+            placed.extent_masks.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
         })
     }
 
@@ -242,7 +254,7 @@ impl Placement {
     }
 
     fn bit_of(&self, member: u64) -> u64 {
-        self.voters.iter().position(|voter| voter.id == member).map_or(0, |at| 1 << at)
+        self.voters.iter().position(|voter| voter.id == member).map_or(0, |index| 1 << index)
     }
 }
 
@@ -254,17 +266,17 @@ pub(crate) fn extent_at<T: Copy>(extents: &[T], offset: u64) -> Option<T> {
 
 impl PlacedStem {
     fn extent_len(&self, index: usize) -> u64 {
-        if index + 1 == self.extents.len() {
+        if index + 1 == self.extent_masks.len() {
             self.bytes - index as u64 * EXTENT_BYTES
         } else {
             EXTENT_BYTES
         }
     }
 
-    fn bytes_where(&self, counts: impl Fn(u64) -> bool) -> u64 {
-        (0..self.extents.len())
-            .filter(|at| counts(self.extents[*at]))
-            .map(|at| self.extent_len(at))
+    fn bytes_where(&self, predicate: impl Fn(u64) -> bool) -> u64 {
+        (0..self.extent_masks.len())
+            .filter(|index| predicate(self.extent_masks[*index]))
+            .map(|index| self.extent_len(index))
             .sum()
     }
 }
@@ -272,78 +284,94 @@ impl PlacedStem {
 /// Tracks how many bytes are assigned to each voter while a placement is being computed.
 struct VoterLoad<'a> {
     voters: &'a [Voter],
-    used: Vec<u64>,
+    used_bytes: Vec<u64>,
 }
 
 impl VoterLoad<'_> {
     /// Returns a bitmask of the voters that may fetch a body from the origin. If the body is assigned as a whole, its assigned voters
     /// qualify. If it is split into byte ranges, the voters with room for the whole body qualify. If no voter has that much room, a voter
     /// needs only half as much room as the emptiest voter.
-    fn owner_mask(&self, placed: &PlacedStem) -> u64 {
-        if let [holders] = placed.extents[..] {
+    fn owner_mask(&self, placed_stem: &PlacedStem) -> u64 {
+        if let [holders] = placed_stem.extent_masks[..] {
             return holders;
         }
-        let room = |at: usize| {
-            let free = self.voters[at].capacity.bytes.saturating_sub(self.used[at]);
-            let share = placed.bytes_where(|holders| holders >> at & 1 == 1);
-            share.saturating_add(free)
+        let available_bytes = |index: usize| {
+            let free_bytes =
+                self.voters[index].capacity.bytes.saturating_sub(self.used_bytes[index]);
+            let share = placed_stem.bytes_where(|holders| holders >> index & 1 == 1);
+            share.saturating_add(free_bytes)
         };
-        let most_room = (0..self.voters.len()).map(room).max().unwrap_or(0);
+        let max_available = (0..self.voters.len()).map(available_bytes).max().unwrap_or(0);
         // If no voter has room for the whole body, accept half of the largest room. Nearly full voters of equal size differ only by chance,
         // so picking the emptiest would change the owner with each new keep.
-        let enough = if most_room >= placed.bytes { placed.bytes } else { most_room / 2 };
-        (0..self.voters.len()).filter(|at| room(*at) >= enough).fold(0, |bits, at| bits | 1 << at)
+        let required_bytes =
+            if max_available >= placed_stem.bytes { placed_stem.bytes } else { max_available / 2 };
+        (0..self.voters.len())
+            .filter(|index| available_bytes(*index) >= required_bytes)
+            .fold(0, |mask, index| mask | 1 << index)
     }
 
-    /// Assigns voters to each extent (byte range) of a file until the extent has `count` replicas, as far as space allows. Ignores voters
-    /// whose reachability is worse than `worst`.
+    /// Assigns voters to each extent (byte range) of a file until the extent has `replica_count` replicas, as far as space allows. Ignores voters
+    /// whose reachability is worse than `worst_presence`.
     fn assign_replicas(
         &mut self,
         stem: &str,
-        placed: &mut PlacedStem,
-        count: usize,
-        worst: VoterPresence,
+        placed_stem: &mut PlacedStem,
+        replica_count: usize,
+        worst_presence: VoterPresence,
     ) {
         let voters = self.voters;
-        let eligible = || (0..voters.len()).filter(|at| voters[*at].presence <= worst);
+        let eligible_voters = || {
+            (0..voters.len()).filter(|voter_index| voters[*voter_index].presence <= worst_presence)
+        };
         let mut shares: Vec<_> = (0..voters.len())
-            .map(|at| placed.bytes_where(|holders| holders >> at & 1 == 1))
+            .map(|voter_index| placed_stem.bytes_where(|holders| holders >> voter_index & 1 == 1))
             .collect();
-        for index in 0..placed.extents.len() {
-            for _ in eligible().filter(|at| placed.extents[index] >> at & 1 == 1).count()..count {
-                let holders = placed.extents[index];
-                let len = placed.extent_len(index);
+        for extent_index in 0..placed_stem.extent_masks.len() {
+            for _ in eligible_voters()
+                .filter(|voter_index| {
+                    placed_stem.extent_masks[extent_index] >> voter_index & 1 == 1
+                })
+                .count()..replica_count
+            {
+                let holders = placed_stem.extent_masks[extent_index];
+                let len = placed_stem.extent_len(extent_index);
                 // Rank the voters by the same key that routes requests, so that the member that fetches an extent also holds a replica of
                 // it.
-                let key = if placed.extents.len() == 1 {
+                let key = if placed_stem.extent_masks.len() == 1 {
                     stem.to_owned()
                 } else {
-                    format!("{stem}#{index:x}")
+                    format!("{stem}#{extent_index:x}")
                 };
-                let offers = eligible().filter(|at| holders >> at & 1 == 0).filter_map(|at| {
-                    let Voter { id, capacity: KeepCapacity { bytes, region_size }, .. } =
-                        voters[at];
-                    if len > bytes {
-                        return None;
-                    }
-                    let [before, after] =
-                        [shares[at], shares[at] + len].map(|len| Disks::claim_of(region_size, len));
-                    let used = (self.used[at] + after).saturating_sub(before);
-                    let reserve = if holders == 0 || placed.bytes <= MAX_SMALL_BYTES {
-                        0
-                    } else {
-                        bytes / RESERVE_DIVISOR
-                    };
-                    (used <= bytes - reserve || len == 0 && bytes > 0)
-                        .then(|| (weighted_rank(&key, id, 1), at, used))
-                });
-                let Some((_, at, used)) = offers.max_by(|offer, other| offer.0.total_cmp(&other.0))
+                let candidates = eligible_voters()
+                    .filter(|voter_index| holders >> voter_index & 1 == 0)
+                    .filter_map(|voter_index| {
+                        let Voter { id, capacity: KeepCapacity { bytes, region_size }, .. } =
+                            voters[voter_index];
+                        if len > bytes {
+                            return None;
+                        }
+                        let [old_claim, new_claim] =
+                            [shares[voter_index], shares[voter_index] + len]
+                                .map(|len| Disks::claim_of(region_size, len));
+                        let used_bytes =
+                            (self.used_bytes[voter_index] + new_claim).saturating_sub(old_claim);
+                        let reserve = if holders == 0 || placed_stem.bytes <= MAX_SMALL_BYTES {
+                            0
+                        } else {
+                            bytes / RESERVE_DIVISOR
+                        };
+                        (used_bytes <= bytes - reserve || len == 0 && bytes > 0)
+                            .then(|| (weighted_rank(&key, id, 1), voter_index, used_bytes))
+                    });
+                let Some((_, voter_index, used_bytes)) =
+                    candidates.max_by(|candidate, other| candidate.0.total_cmp(&other.0))
                 else {
                     break;
                 };
-                placed.extents[index] |= 1 << at;
-                shares[at] += len;
-                self.used[at] = used;
+                placed_stem.extent_masks[extent_index] |= 1 << voter_index;
+                shares[voter_index] += len;
+                self.used_bytes[voter_index] = used_bytes;
             }
         }
     }
@@ -375,7 +403,7 @@ mod tests {
         placement
             .stems
             .values()
-            .flat_map(|placed| &placed.extents)
+            .flat_map(|placed| &placed.extent_masks)
             .map(|holders| (holders & among).count_ones())
             .min()
     }
@@ -432,9 +460,9 @@ mod tests {
             assert_eq!(fewest(&after, 0b11100), Some(replicas));
             assert!(
                 before.stems["0"]
-                    .extents
+                    .extent_masks
                     .iter()
-                    .zip(&after.stems["0"].extents)
+                    .zip(&after.stems["0"].extent_masks)
                     .all(|(old, new)| old & new == *old)
             );
         }

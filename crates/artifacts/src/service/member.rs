@@ -47,24 +47,25 @@ impl LocalMember {
 
     /// Applies the purge from the Raft log entry `index`. Afterwards the member may report that index as applied.
     #[inline(never)]
-    pub fn purge<'a>(&'a self, index: u64, what: &'a Purge) -> BoxFuture<'a, ()> {
+    pub fn purge<'a>(&'a self, index: u64, purge: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.change_responses(index, what, async |responses| responses.purge(what).await).await;
+            self.change_responses(index, purge, async |responses| responses.purge(purge).await)
+                .await;
         })
     }
 
     /// Applies the soft purge from the Raft log entry `index`, marking the matching responses as stale. Removes them instead if the soft
     /// purge cannot be recorded.
     #[inline(never)]
-    pub fn purge_softly<'a>(&'a self, index: u64, what: &'a Purge) -> BoxFuture<'a, ()> {
+    pub fn purge_softly<'a>(&'a self, index: u64, purge: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let change = async |responses: &ResponseStore| {
-                if let Err(error) = responses.purge_softly(what).await {
+                if let Err(error) = responses.purge_softly(purge).await {
                     tracing::warn!(%error, "a soft purge cannot be recorded in the data folder, so its responses are removed");
-                    responses.purge(what).await;
+                    responses.purge(purge).await;
                 }
             };
-            self.change_responses(index, what, change).await;
+            self.change_responses(index, purge, change).await;
         })
     }
 
@@ -84,17 +85,17 @@ impl LocalMember {
     /// Records that the ledger changes and purges up to the log `index` were missed. Call this before installing a Raft snapshot that
     /// replaces those entries.
     #[inline(never)]
-    pub fn skip_entries(&self, index: u64, why: MissedPurges) -> BoxFuture<'_, ()> {
+    pub fn skip_entries(&self, index: u64, reason: MissedPurges) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some(ledger) = self.ledger() {
                 ledger.skip_entries(index).await;
             }
-            self.skip_purges(index, why).await;
+            self.skip_purges(index, reason).await;
         })
     }
 
-    async fn skip_purges(&self, index: u64, why: MissedPurges) {
-        let change = async |responses: &ResponseStore| responses.skip_purges(why).await;
+    async fn skip_purges(&self, index: u64, reason: MissedPurges) {
+        let change = async |responses: &ResponseStore| responses.skip_purges(reason).await;
         self.change_responses(index, &Purge::All, change).await;
     }
 
@@ -138,7 +139,7 @@ impl LocalMember {
             let keeps = self.artifacts().ok_or("it is starting")?.keeps.clone();
             // Answer these proxy calls inline, so that they do not queue behind work on kept files. They only read memory, and clients are
             // waiting for them.
-            let is_instant = matches!(
+            let runs_inline = matches!(
                 call,
                 MemberCall::Proxy(
                     ProxyCall::Stripes
@@ -148,11 +149,11 @@ impl LocalMember {
                         | ProxyCall::RangeSums(_)
                 )
             );
-            let answering = async move { keeps.answer(call).await };
-            if is_instant {
-                return answering.await;
+            let answer_future = async move { keeps.answer(call).await };
+            if runs_inline {
+                return answer_future.await;
             }
-            ledger.runtime.spawn(answering).await.map_err(|_| STOPPING)?
+            ledger.runtime.spawn(answer_future).await.map_err(|_| STOPPING)?
         })
     }
 
@@ -164,19 +165,19 @@ impl LocalMember {
         self.artifacts.get()?.upgrade()
     }
 
-    /// Runs `change` to purge the stored responses, and prevents in-flight responses that match `what` from being stored.
+    /// Runs `change` to purge the stored responses, and prevents in-flight responses that match `purge` from being stored.
     async fn change_responses(
         &self,
         index: u64,
-        what: &Purge,
+        purge: &Purge,
         change: impl AsyncFnOnce(&ResponseStore),
     ) {
-        let outdate = || self.proxy().inspect(|proxy| proxy.note_purge(index, what));
-        outdate();
+        let invalidate_in_flight = || self.proxy().inspect(|proxy| proxy.note_purge(index, purge));
+        invalidate_in_flight();
         if let Some(responses) = self.responses.get() {
             change(responses).await;
         }
         // Invalidate in-flight requests again, because a revalidation of a purged response may have started while `change` was running.
-        outdate();
+        invalidate_in_flight();
     }
 }

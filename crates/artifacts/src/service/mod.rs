@@ -47,9 +47,9 @@ pub struct Artifacts {
     /// The kept files.
     pub keeps: Arc<Keeps>,
     pub(crate) ledger: Arc<SiteLedger>,
-    operator_runs: Arc<Semaphore>,
-    client_runs: Arc<Semaphore>,
-    health_runs: Arc<Semaphore>,
+    operator_permits: Arc<Semaphore>,
+    client_permits: Arc<Semaphore>,
+    health_permits: Arc<Semaphore>,
     revocations: RevocationRecorder,
 }
 
@@ -58,7 +58,7 @@ struct NodeHoldings {
     keeps: Arc<Keeps>,
     /// The kept versions, used to detect lost files. `None` for a scan that does not report losses, which avoids the cost of building this
     /// view.
-    kept: Option<KeptVersions>,
+    kept_versions: Option<KeptVersions>,
 }
 
 impl Artifacts {
@@ -79,9 +79,9 @@ impl Artifacts {
             }
             Ok(Arc::new(Self {
                 keeps: Keeps::open(ledger.clone()).await,
-                operator_runs: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
-                client_runs: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
-                health_runs: Arc::new(Semaphore::new(1)),
+                operator_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
+                client_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
+                health_permits: Arc::new(Semaphore::new(1)),
                 revocations: RevocationRecorder::new(ledger.clone()),
                 ledger,
             }))
@@ -120,10 +120,11 @@ impl Artifacts {
         &self,
         work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
     ) -> Result<(T, Vec<MissingMember>), InventoryError> {
-        let late = "reading the stored lists takes too long; give a longer name, or check the disk";
-        timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.operator_runs, true, work))
+        let timeout_message =
+            "reading the stored lists takes too long; give a longer name, or check the disk";
+        timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.operator_permits, true, work))
             .await
-            .map_err(|_| InventoryError::Refused(late.into()))?
+            .map_err(|_| InventoryError::Refused(timeout_message.into()))?
     }
 
     /// Filters `versions` to those confirmed to be [complete](crate::inventory::Artifact::is_complete). Versions left unchecked because of
@@ -132,27 +133,30 @@ impl Artifacts {
         let work = |inventory: Inventory<'_>| {
             // Stop at half the timeout, so that the results gathered so far are returned before it expires.
             let deadline = Instant::now() + OPERATOR_TIMEOUT / 2;
-            let mut complete = BTreeSet::new();
-            for (judged, id) in versions.into_iter().enumerate() {
-                if judged - complete.len() == MAX_INCOMPLETE || Instant::now() > deadline {
+            let mut complete_versions = BTreeSet::new();
+            for (checked_count, id) in versions.into_iter().enumerate() {
+                if checked_count - complete_versions.len() == MAX_INCOMPLETE
+                    || Instant::now() > deadline
+                {
                     break;
                 }
                 if inventory.is_complete(&id).unwrap_or(false) {
-                    complete.insert(id);
+                    complete_versions.insert(id);
                 }
             }
-            Ok(complete)
+            Ok(complete_versions)
         };
-        match timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.health_runs, true, work)).await {
-            Ok(Ok((complete, _))) => complete,
+        match timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.health_permits, true, work)).await
+        {
+            Ok(Ok((complete_versions, _))) => complete_versions,
             _ => BTreeSet::new(),
         }
     }
 
     async fn run_inventory<T: Send + 'static>(
         &self,
-        turns: &Arc<Semaphore>,
-        finds_losses: bool,
+        semaphore: &Arc<Semaphore>,
+        reports_losses: bool,
         work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
     ) -> Result<(T, Vec<MissingMember>), InventoryError> {
         self.ledger.wait_for_catch_up().await;
@@ -162,29 +166,30 @@ impl Artifacts {
             .ok_or_else(|| InventoryError::Refused("the node has no mirror".into()))?;
         let local_cache = proxy.local_cache();
         let keeps = self.keeps.clone();
-        let turn = turns.clone().acquire_owned().await;
-        let done = self.ledger.runtime.spawn_blocking(move || {
-            let _turn = turn;
+        let permit = semaphore.clone().acquire_owned().await;
+        let task = self.ledger.runtime.spawn_blocking(move || {
+            let _permit = permit;
             let caches = SiteCaches::new(local_cache, keeps.cluster().cloned());
-            let holdings = NodeHoldings { kept: finds_losses.then(|| keeps.versions()), keeps };
+            let holdings =
+                NodeHoldings { kept_versions: reports_losses.then(|| keeps.versions()), keeps };
             Ok((work(Inventory::new(&caches, &holdings))?, caches.missing_members()))
         });
-        done.await.unwrap_or(Err(InventoryError::Unreadable))
+        task.await.unwrap_or(Err(InventoryError::Unreadable))
     }
 }
 
 impl Holdings for NodeHoldings {
     fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion> {
-        self.kept.as_ref().map(|kept| kept.candidates_for(name)).unwrap_or_default()
+        self.kept_versions.as_ref().map(|kept| kept.candidates_for(name)).unwrap_or_default()
     }
 
     fn recorded(&self, name: &ArtifactName) -> Vec<String> {
         let ledger = self.keeps.ledger.read();
-        let recorded = versions_of(&ledger, name)
-            .take_while(|_| self.kept.is_some())
+        let recorded_versions = versions_of(&ledger, name)
+            .take_while(|_| self.kept_versions.is_some())
             .filter(|(_, item)| item.is_recorded());
         let repositories: BTreeSet<_> =
-            recorded.filter_map(|(id, _)| Some(&id.repository()?.name)).collect();
+            recorded_versions.filter_map(|(id, _)| Some(&id.repository()?.name)).collect();
         repositories.into_iter().map(ToString::to_string).collect()
     }
 
@@ -212,10 +217,10 @@ impl RecordSource for Artifacts {
     }
 
     fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool> {
-        let counts = move |ledger: &Ledger, mirror: &MirrorId| {
+        let is_relevant_mirror = move |ledger: &Ledger, mirror: &MirrorId| {
             has_own_names_of(ledger, mirror, route, &self.keeps.routes())
         };
-        Box::pin(self.ledger.may_be_own_name(&name.repository, counts))
+        Box::pin(self.ledger.may_be_own_name(&name.repository, is_relevant_mirror))
     }
 
     fn records<'a>(
@@ -229,11 +234,11 @@ impl RecordSource for Artifacts {
         let alias =
             RepositoryId::new(MirrorId::new(alias.kind.about().name, root), &alias.repository);
         let ledger = self.ledger.read();
-        let named = |id: &ItemId| {
+        let name_and_version = |id: &ItemId| {
             let ItemId::Version(repository, version) = id else { return None };
             Some((repository.name.to_string(), version.to_string()))
         };
-        ledger.versions_with_alias(&alias).filter_map(named).collect()
+        ledger.versions_with_alias(&alias).filter_map(name_and_version).collect()
     }
 
     fn tags(
@@ -267,7 +272,8 @@ impl RecordSource for Artifacts {
             Ok(tags)
         };
         Box::pin(async move {
-            match timeout(CLIENT_TIMEOUT, self.run_inventory(&self.client_runs, false, work)).await
+            match timeout(CLIENT_TIMEOUT, self.run_inventory(&self.client_permits, false, work))
+                .await
             {
                 Ok(Ok((tags, _))) => Some(tags),
                 Ok(Err(error)) => {
@@ -289,7 +295,7 @@ impl RecordSource for Artifacts {
     fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>> {
         Box::pin(async move {
             match timeout(CLIENT_TIMEOUT, self.keeps.contents(urls)).await {
-                Ok(all) => all
+                Ok(contents) => contents
                     .iter()
                     .map(|content| content.part == StoredPart::Body || content.is_unknown)
                     .collect(),

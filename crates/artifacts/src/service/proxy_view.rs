@@ -43,8 +43,8 @@ impl ProxyView {
             return Some(preferred);
         }
         let rank = |voter: &u64| weighted_rank(key, *voter, 1);
-        let answering = receivers.filter(|voter| self.cluster.answers(*voter));
-        answering.max_by(|member, other| rank(member).total_cmp(&rank(other)))
+        let reachable_voters = receivers.filter(|voter| self.cluster.answers(*voter));
+        reachable_voters.max_by(|member, other| rank(member).total_cmp(&rank(other)))
     }
 }
 
@@ -61,13 +61,13 @@ impl Membership for ProxyView {
         if self.ledger.lacks_majority() {
             return Box::pin(std::future::ready(false));
         }
-        let sorted_out = async {
+        let doubt_resolved = async {
             while self.responses.doubt().is_some() {
                 tokio::time::sleep(DOUBT_POLL_INTERVAL).await;
             }
         };
-        let sorted_out = tokio::time::timeout(timeout, sorted_out);
-        Box::pin(async move { self.cluster.ready(timeout).await && sorted_out.await.is_ok() })
+        let doubt_resolved = tokio::time::timeout(timeout, doubt_resolved);
+        Box::pin(async move { self.cluster.ready(timeout).await && doubt_resolved.await.is_ok() })
     }
 
     fn serves_without_majority(&self) -> bool {
@@ -135,12 +135,12 @@ impl Membership for ProxyView {
     }
 
     fn purge<'a>(&'a self, scope: PurgeScope, key: &'a str) -> BoxFuture<'a, bool> {
-        let what = match scope {
+        let purge = match scope {
             PurgeScope::Key => Purge::Key(key.to_owned()),
             PurgeScope::Prefix => Purge::Prefix(key.to_owned()),
         };
         Box::pin(async move {
-            match self.cluster.purge(&what).await {
+            match self.cluster.purge(&purge).await {
                 Ok(_) | Err(ClusterError::Stopped { .. }) => true,
                 Err(error) => {
                     let key = &*redacted(key);
@@ -152,13 +152,13 @@ impl Membership for ProxyView {
     }
 
     fn purge_softly<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, bool> {
-        let what = Purge::Prefix(prefix.to_owned());
+        let purge = Purge::Prefix(prefix.to_owned());
         Box::pin(async move {
-            let purged = self.cluster.purge_softly(&what).await;
-            if let Err(error) = &purged {
+            let result = self.cluster.purge_softly(&purge).await;
+            if let Err(error) = &result {
                 tracing::debug!(%error, "the cluster has not confirmed a soft purge");
             }
-            purged.is_ok()
+            result.is_ok()
         })
     }
 }

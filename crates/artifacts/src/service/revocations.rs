@@ -19,12 +19,12 @@ const MAX_PENDING: usize = 1024;
 #[derive(Debug)]
 pub(super) struct RevocationRecorder {
     ledger: Arc<SiteLedger>,
-    pending: Arc<Semaphore>,
+    commit_permits: Arc<Semaphore>,
 }
 
 impl RevocationRecorder {
     pub(super) fn new(ledger: Arc<SiteLedger>) -> Self {
-        Self { ledger, pending: Arc::new(Semaphore::new(MAX_PENDING)) }
+        Self { ledger, commit_permits: Arc::new(Semaphore::new(MAX_PENDING)) }
     }
 
     /// Records revoked credentials in the ledger, so that offline members and disks later drop the responses cached for them. Resolves to
@@ -35,9 +35,9 @@ impl RevocationRecorder {
     ) -> impl Future<Output = bool> + use<'_> {
         let mut revocations = Vec::new();
         for prefix in prefixes.iter().filter(|prefix| self.may_reappear(prefix)) {
-            let revocation = |end: &String| ledger::Revocation {
+            let revocation = |suffix: &String| ledger::Revocation {
                 prefix: prefix.as_str().into(),
-                suffix: end.as_str().into(),
+                suffix: suffix.as_str().into(),
             };
             revocations.extend(ends.iter().map(revocation));
         }
@@ -47,24 +47,24 @@ impl RevocationRecorder {
     /// Whether responses deleted under `prefix` could reappear later. Always true in a cluster. On a standalone node, only responses listed
     /// in the ledger can reappear, when a disk is reconnected.
     fn may_reappear(&self, prefix: &str) -> bool {
-        let copy = &self.ledger.copy;
+        let ledger_copy = &self.ledger.copy;
         self.ledger.cluster().is_some()
-            || !copy.storage.disks.has_been_alone()
-                && copy.read().is_touched_by(&Purge::Prefix(prefix.into()))
+            || !ledger_copy.storage.disks.has_been_alone()
+                && ledger_copy.read().is_touched_by(&Purge::Prefix(prefix.into()))
     }
 
     async fn commit(&self, revocations: Vec<ledger::Revocation>) -> bool {
-        let place = self.pending.clone().try_acquire_owned().ok();
-        let Some(place) = place.filter(|_| self.ledger.standing() == Standing::Current) else {
+        let permit = self.commit_permits.clone().try_acquire_owned().ok();
+        let Some(permit) = permit.filter(|_| self.ledger.standing() == Standing::Current) else {
             return false;
         };
         let ledger = self.ledger.clone();
-        let committing = self.ledger.runtime.spawn(async move {
-            let _place = place;
+        let commit_task = self.ledger.runtime.spawn(async move {
+            let _permit = permit;
             let action = Action::Commit(None, Command::Revoke(revocations));
-            let committed = ledger.commit(Requester::default().stamp(now_ms()), action).await;
-            committed.inspect_err(|error| tracing::debug!(%error, "a revocation is not recorded"))
+            let result = ledger.commit(Requester::default().stamp(now_ms()), action).await;
+            result.inspect_err(|error| tracing::debug!(%error, "a revocation is not recorded"))
         });
-        matches!(timeout(RECORD_TIMEOUT, committing).await, Ok(Ok(Ok(_))))
+        matches!(timeout(RECORD_TIMEOUT, commit_task).await, Ok(Ok(Ok(_))))
     }
 }

@@ -21,31 +21,34 @@ pub(super) async fn list(
     selection: &FileSelection,
 ) -> Result<Option<Vec<WantedResponse>>, WarmError> {
     let mut objects = Vec::new();
-    let mut next = None;
+    let mut next_page = None;
     for _ in 0..MAX_PAGES {
-        let Some(page) = retries.run(|| requests.bucket_page(folder, next.as_deref())).await?
+        let Some(page) = retries.run(|| requests.bucket_page(folder, next_page.as_deref())).await?
         else {
-            let changed = WarmError::unusable(folder, "no longer leads to a bucket; warm it again");
-            return if next.is_none() { Ok(None) } else { Err(changed) };
+            let error = WarmError::unusable(folder, "no longer leads to a bucket; warm it again");
+            return if next_page.is_none() { Ok(None) } else { Err(error) };
         };
         objects.extend(page.objects.into_iter().filter_map(|object| {
             let name = percent_decode_str(object.path.strip_prefix(folder)?).decode_utf8_lossy();
             Some((name.into_owned(), object))
         }));
-        next = page.next;
+        next_page = page.next;
         if objects.len() > MAX_OBJECTS {
             break;
-        } else if next.is_none() {
-            let chosen = selection.choose(folder, objects, |(name, _)| name)?;
+        } else if next_page.is_none() {
+            let selected_objects = selection.choose(folder, objects, |(name, _)| name)?;
             return Ok(Some(
-                chosen.into_iter().map(|(_, object)| to_wanted_response(object)).collect(),
+                selected_objects
+                    .into_iter()
+                    .map(|(_, object)| to_wanted_response(object))
+                    .collect(),
             ));
         }
     }
-    let why = format!(
+    let reason = format!(
         "has more than {MAX_OBJECTS} objects, or {MAX_PAGES} pages of them; name the folders below it"
     );
-    Err(WarmError::unusable(folder, why))
+    Err(WarmError::unusable(folder, reason))
 }
 
 fn to_wanted_response(object: BucketObject) -> WantedResponse {

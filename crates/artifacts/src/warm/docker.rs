@@ -24,84 +24,95 @@ pub(super) async fn list(
     name: &mut ArtifactName,
 ) -> Result<String, WarmError> {
     let reference = name.version.clone().unwrap_or_else(|| "latest".into());
-    let first = fetch_top_manifest(lister, name, &reference).await?;
-    let repository = format!("{}{}", lister.mirror, name.repository);
+    let top_manifest = fetch_top_manifest(lister, name, &reference).await?;
+    let repository = format!("{}{}", lister.mirror_path, name.repository);
     let options = lister.options;
-    let native = [Platform::host()];
-    let platforms = if options.platforms.is_empty() { &native } else { &options.platforms[..] };
-    let stated = header_str(&first.headers, "docker-content-digest");
-    let named = Some(&*reference).filter(|reference| is_digest(reference)).or(stated);
-    let version = named.map_or_else(|| sha256(&first.bytes), str::to_owned);
+    let host_platforms = [Platform::host()];
+    let platforms =
+        if options.platforms.is_empty() { &host_platforms } else { &options.platforms[..] };
+    let header_digest = header_str(&top_manifest.headers, "docker-content-digest");
+    let known_digest = Some(&*reference).filter(|reference| is_digest(reference)).or(header_digest);
+    let version = known_digest.map_or_else(|| sha256(&top_manifest.bytes), str::to_owned);
     // Most clients resolve a tag, and then fetch the manifest again by digest. Ollama does not, because its registry reports no digest and
     // serves manifests only by tag.
-    let has_digests = named.is_some();
-    let mut by_tag = named.is_none().then_some(first);
-    let at = |action: &str, digest: &str| {
+    let has_digests = known_digest.is_some();
+    let mut manifest_by_tag = known_digest.is_none().then_some(top_manifest);
+    let digest_path = |action: &str, digest: &str| {
         let path = format!("{repository}/{action}/{digest}");
-        let refused = || WarmError::unusable(&repository, "has a manifest with a faulty digest");
-        is_digest(digest).then_some(path).ok_or_else(refused)
+        let bad_digest_error =
+            || WarmError::unusable(&repository, "has a manifest with a faulty digest");
+        is_digest(digest).then_some(path).ok_or_else(bad_digest_error)
     };
     let mut pending = vec![version.clone()];
     let mut seen = HashSet::new();
-    let mut others = Vec::new();
+    let mut child_digests = Vec::new();
     let mut signatures = HashSet::new();
     // Track attachments, such as signatures, to exempt them from the platform filter. The platforms in an attachment's index need not match
     // the image's.
-    let mut attached = HashSet::new();
+    let mut attachments = HashSet::new();
     while let Some(digest) = pending.pop() {
-        let path = at("manifests", &digest)?;
+        let path = digest_path("manifests", &digest)?;
         if !seen.insert(digest.clone()) {
             continue;
         }
         if seen.len() + pending.len() > MAX_MANIFESTS {
-            let why = format!("has more than {MAX_MANIFESTS} manifests; name a --platform");
-            return Err(WarmError::unusable(&repository, why));
+            let reason = format!("has more than {MAX_MANIFESTS} manifests; name a --platform");
+            return Err(WarmError::unusable(&repository, reason));
         }
         // Do not retry if the registry reported no digest. A registry that serves manifests only by tag answers every request by digest
         // with 500.
-        let by_digest =
-            lister.fetch_document_with(lister.build_get(path.clone()), by_tag.is_none()).await;
-        let manifest: ImageManifest = match (by_digest, by_tag.take()) {
+        let by_digest = lister
+            .fetch_document_with(lister.build_get(path.clone()), manifest_by_tag.is_none())
+            .await;
+        let manifest: ImageManifest = match (by_digest, manifest_by_tag.take()) {
             (Err(_), Some(document)) => document.json()?,
             (by_digest, _) => by_digest?.json()?,
         };
         if !manifest.is_known() {
             return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
         }
-        if let Some(listed) = &manifest.manifests {
-            let chosen = if attached.contains(&digest) {
-                attached.extend(listed.iter().map(|part| part.digest.clone()));
-                Ok(listed.iter().map(|part| part.digest.clone()).collect())
+        if let Some(children) = &manifest.manifests {
+            let selected_digests = if attachments.contains(&digest) {
+                attachments.extend(children.iter().map(|part| part.digest.clone()));
+                Ok(children.iter().map(|part| part.digest.clone()).collect())
             } else {
-                choose_manifests(listed, platforms)
+                choose_manifests(children, platforms)
             };
-            others.extend(listed.iter().map(|part| part.digest.clone()));
-            pending.extend(chosen.map_err(|why| WarmError::unusable(&path, why))?);
+            child_digests.extend(children.iter().map(|part| part.digest.clone()));
+            pending.extend(selected_digests.map_err(|reason| WarmError::unusable(&path, reason))?);
         }
         for blob in manifest.blobs() {
-            let file =
-                WantedResponse::file(lister.build_get(at("blobs", &blob.digest)?), blob.size);
+            let file = WantedResponse::file(
+                lister.build_get(digest_path("blobs", &blob.digest)?),
+                blob.size,
+            );
             let digest = Some(blob.digest.clone()).filter(|digest| digest.starts_with("sha256:"));
-            lister.wanted.push(WantedResponse { digest, ..file });
+            lister.wanted_responses.push(WantedResponse { digest, ..file });
         }
         if has_digests && !signatures.contains(&digest) {
-            let (referrers, tagged) = find_attachments(lister, &repository, &digest).await?;
-            signatures.extend(tagged.clone());
-            attached.extend(referrers.iter().chain(&tagged).cloned());
-            pending.extend(referrers.into_iter().chain(tagged));
+            let (referrers, tagged_digests) =
+                find_attachments(lister, &repository, &digest).await?;
+            signatures.extend(tagged_digests.clone());
+            attachments.extend(referrers.iter().chain(&tagged_digests).cloned());
+            pending.extend(referrers.into_iter().chain(tagged_digests));
         }
     }
     // Also fetch the manifests and configurations of the unselected platforms, because containerd reads them all.
-    others.retain(|digest| seen.len() < MAX_MANIFESTS && seen.insert(digest.clone()));
-    for digest in others {
+    child_digests.retain(|digest| seen.len() < MAX_MANIFESTS && seen.insert(digest.clone()));
+    for digest in child_digests {
         let manifest = lister
-            .fetch_optional::<ImageManifest>(lister.build_get(at("manifests", &digest)?))
+            .fetch_optional::<ImageManifest>(lister.build_get(digest_path("manifests", &digest)?))
             .await?;
         if let Some(config) = manifest.and_then(|(manifest, _)| manifest.config)
-            && lister.wanted.iter().all(|wanted| wanted.digest.as_ref() != Some(&config.digest))
+            && lister
+                .wanted_responses
+                .iter()
+                .all(|wanted| wanted.digest.as_ref() != Some(&config.digest))
         {
             lister
-                .fetch_optional::<IgnoredAny>(lister.build_get(at("blobs", &config.digest)?))
+                .fetch_optional::<IgnoredAny>(
+                    lister.build_get(digest_path("blobs", &config.digest)?),
+                )
                 .await?;
         }
     }
@@ -115,39 +126,40 @@ async fn find_attachments(
     digest: &str,
 ) -> Result<(Vec<String>, Vec<String>), WarmError> {
     let mut referrers = Vec::new();
-    let mut tagged = Vec::new();
-    let mut has_api = false;
-    let mut next = Some(format!("{repository}/referrers/{digest}"));
-    let mut listed = 0;
-    while let Some(path) = next.take().filter(|_| listed <= MAX_MANIFESTS)
+    let mut tagged_digests = Vec::new();
+    let mut has_referrers_api = false;
+    let mut next_page = Some(format!("{repository}/referrers/{digest}"));
+    let mut referrer_count = 0;
+    while let Some(path) = next_page.take().filter(|_| referrer_count <= MAX_MANIFESTS)
         && let Some((list, page)) =
             lister.fetch_optional::<ImageManifest>(lister.build_get(path)).await?
     {
         let parts = list.manifests.unwrap_or_default();
-        listed += parts.len();
-        next = next_link(&page.headers)
+        referrer_count += parts.len();
+        next_page = next_link(&page.headers)
             .filter(|_| !parts.is_empty())
             .and_then(|link| lister.resolve_link(&page, link).ok());
         // Check that each referrer still exists, because a registry may go on listing deleted ones.
         for part in parts.into_iter().filter(|part| is_digest(&part.digest)).take(MAX_MANIFESTS) {
             let request = lister.build_get(format!("{repository}/manifests/{}", part.digest));
-            let found = lister.fetch_optional::<ImageManifest>(request).await?;
-            referrers
-                .extend(found.filter(|(manifest, _)| manifest.is_known()).map(|_| part.digest));
+            let fetched_manifest = lister.fetch_optional::<ImageManifest>(request).await?;
+            referrers.extend(
+                fetched_manifest.filter(|(manifest, _)| manifest.is_known()).map(|_| part.digest),
+            );
         }
-        has_api = true;
+        has_referrers_api = true;
     }
-    for ending in SIGNATURE_ENDINGS.into_iter().chain((!has_api).then_some("")) {
+    for suffix in SIGNATURE_ENDINGS.into_iter().chain((!has_referrers_api).then_some("")) {
         let request =
-            lister.build_get(format!("{repository}/manifests/{}{ending}", referrers_tag(digest)));
-        let found = lister.fetch_optional::<ImageManifest>(request).await?;
-        tagged.extend(
-            found
+            lister.build_get(format!("{repository}/manifests/{}{suffix}", referrers_tag(digest)));
+        let fetched_manifest = lister.fetch_optional::<ImageManifest>(request).await?;
+        tagged_digests.extend(
+            fetched_manifest
                 .filter(|(manifest, _)| manifest.is_known())
                 .map(|(_, document)| sha256(&document.bytes)),
         );
     }
-    Ok((referrers, tagged))
+    Ok((referrers, tagged_digests))
 }
 
 /// Fetches the top-level manifest for the tag or digest `reference`. If a `name` without a slash is not found, prefixes it with `library/`
@@ -157,8 +169,8 @@ async fn fetch_top_manifest(
     name: &mut ArtifactName,
     reference: &str,
 ) -> Result<FetchedDocument, WarmError> {
-    let mirror = lister.mirror;
-    let path = |repository: &str| format!("{mirror}{repository}/manifests/{reference}");
+    let mirror_path = lister.mirror_path;
+    let path = |repository: &str| format!("{mirror_path}{repository}/manifests/{reference}");
     match lister.fetch_document(lister.build_get(path(&name.repository))).await {
         // Retry with `library/`. docker adds that prefix for mirrors of Docker Hub too, but the node adds it only if the origin is Docker
         // Hub itself.
@@ -166,7 +178,7 @@ async fn fetch_top_manifest(
             name.repository.insert_str(0, "library/");
             lister.fetch_document(lister.build_get(path(&name.repository))).await.map_err(|_| error)
         }
-        found => found,
+        result => result,
     }
 }
 

@@ -41,29 +41,33 @@ pub(super) async fn list(
     selection: &FileSelection,
 ) -> Result<String, WarmError> {
     let repository = HubRepository::named(&name.repository);
-    let mirror = lister.mirror;
+    let mirror_path = lister.mirror_path;
     let revision = name.version.as_deref().unwrap_or(HubRequest::MAIN);
     let revision = encoded_path(revision).replace('/', "%2F");
     let commit =
-        resolve_commit(lister, &format!("{mirror}{}", repository.api_path()), &revision).await?;
+        resolve_commit(lister, &format!("{mirror_path}{}", repository.api_path()), &revision)
+            .await?;
     let entries =
-        fetch_entries(lister, format!("{mirror}{}", repository.list_path(&commit))).await?;
-    let files = repository.files_path();
+        fetch_entries(lister, format!("{mirror_path}{}", repository.list_path(&commit))).await?;
+    let files_path = repository.files_path();
     for entry in selection.choose(&name.to_string(), entries, |entry| &entry.path)? {
-        let at = |revision: &str| {
-            lister.build_get(format!("{mirror}{files}{revision}/{}", encoded_path(&entry.path)))
+        let request_for = |revision: &str| {
+            lister.build_get(format!(
+                "{mirror_path}{files_path}{revision}/{}",
+                encoded_path(&entry.path)
+            ))
         };
         // An LFS file is stored once under its SHA-256, so a `HEAD` request suffices to cache its second path (by branch or tag).
         let method = if entry.lfs.is_some() { Method::HEAD } else { Method::GET };
-        let digest = entry.lfs.as_ref().and_then(|large| large.oid.as_ref());
+        let digest = entry.lfs.as_ref().and_then(|lfs| lfs.oid.as_ref());
         let digest = digest.and_then(|oid| Digest::from_hex(Algorithm::Sha256, oid));
         let file = WantedResponse {
-            alias: (commit != revision).then(|| ClientRequest { method, ..at(&revision) }),
+            alias: (commit != revision).then(|| ClientRequest { method, ..request_for(&revision) }),
             digest: digest.map(|digest| digest.to_string()),
-            configuration: is_configuration(name, &entry.path).then(|| entry.path.clone()),
-            ..WantedResponse::file(at(&commit), entry.size)
+            config_file_name: is_configuration(name, &entry.path).then(|| entry.path.clone()),
+            ..WantedResponse::file(request_for(&commit), entry.size)
         };
-        lister.wanted.push(file);
+        lister.wanted_responses.push(file);
     }
     Ok(commit)
 }
@@ -72,18 +76,18 @@ pub(super) async fn list(
 /// cached too.
 async fn resolve_commit(
     lister: &mut TargetLister<'_>,
-    api: &str,
+    api_path: &str,
     revision: &str,
 ) -> Result<String, WarmError> {
     let info =
-        lister.fetch_document(lister.build_get(format!("{api}/revision/{revision}"))).await?;
+        lister.fetch_document(lister.build_get(format!("{api_path}/revision/{revision}"))).await?;
     let commit = info.json::<Info>()?.sha;
     if commit.len() != 40 || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(WarmError::unusable(&info.path, "names no commit"));
     }
-    let by_commit = (commit != revision).then(|| format!("{api}/revision/{commit}"));
-    let by_default = (revision == HubRequest::MAIN).then(|| api.to_owned());
-    for path in by_commit.into_iter().chain(by_default) {
+    let commit_path = (commit != revision).then(|| format!("{api_path}/revision/{commit}"));
+    let default_path = (revision == HubRequest::MAIN).then(|| api_path.to_owned());
+    for path in commit_path.into_iter().chain(default_path) {
         match lister.fetch_document(lister.build_get(path)).await {
             Err(error) if !error.is_absent() => return Err(error),
             _ => {}
@@ -92,24 +96,27 @@ async fn resolve_commit(
     Ok(commit)
 }
 
-/// Fetches a repository's paginated file listing, starting at the path `page`, and returns all its files.
+/// Fetches a repository's paginated file listing, starting at the path `page_path`, and returns all its files.
 async fn fetch_entries(
     lister: &mut TargetLister<'_>,
-    mut page: String,
+    mut page_path: String,
 ) -> Result<Vec<Entry>, WarmError> {
     let mut files = Vec::new();
     for _ in 0..MAX_PAGES {
-        let listed = lister.fetch_document(lister.build_get(page.clone())).await?;
-        files.extend(listed.json::<Vec<Entry>>()?.into_iter().filter(|entry| entry.kind == "file"));
-        let Some(link) = next_link(&listed.headers) else { return Ok(files) };
+        let listing = lister.fetch_document(lister.build_get(page_path.clone())).await?;
+        files
+            .extend(listing.json::<Vec<Entry>>()?.into_iter().filter(|entry| entry.kind == "file"));
+        let Some(link) = next_link(&listing.headers) else { return Ok(files) };
         if files.len() > MAX_FILES {
             break;
         }
         // The next page is requested with the user's credentials, so the link must stay within this mirror's API.
-        let next = lister.requests.resolve_link(&page, link);
-        page = next
-            .filter(|next| next.starts_with(&format!("{}api/", lister.mirror)))
-            .ok_or_else(|| WarmError::unusable(&page, "has its next page outside the mirror"))?;
+        let next_path = lister.requests.resolve_link(&page_path, link);
+        page_path = next_path
+            .filter(|next_path| next_path.starts_with(&format!("{}api/", lister.mirror_path)))
+            .ok_or_else(|| {
+                WarmError::unusable(&page_path, "has its next page outside the mirror")
+            })?;
     }
-    Err(WarmError::unusable(&page, "lists too many files; warm those that you need by path"))
+    Err(WarmError::unusable(&page_path, "lists too many files; warm those that you need by path"))
 }

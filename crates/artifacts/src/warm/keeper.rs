@@ -41,8 +41,8 @@ pub trait Keeper: Send + Sync {
 impl From<KeepError> for WarmError {
     fn from(error: KeepError) -> Self {
         match error {
-            KeepError::NoRoom(why) => Self::NoRoom(why),
-            KeepError::Invalid(why) => Self::NotKeepable(why),
+            KeepError::NoRoom(reason) => Self::NoRoom(reason),
+            KeepError::Invalid(reason) => Self::NotKeepable(reason),
             error => Self::Keeps(error.into()),
         }
     }

@@ -45,11 +45,11 @@ pub(super) struct WantedResponse {
     pub(super) is_file: bool,
     pub(super) len: Option<u64>,
     /// The file's name within the model, if it is a configuration file that may refer to other repositories.
-    pub(super) configuration: Option<String>,
+    pub(super) config_file_name: Option<String>,
     /// The file's digest as `sha256:HEX`. Set only if the node deduplicates the file by digest.
     pub(super) digest: Option<String>,
     /// The digests that the lock file allows for this file. Empty if any content is accepted.
-    pub(super) allowed: Vec<Digest>,
+    pub(super) allowed_digests: Vec<Digest>,
     /// The results of fetching the request and its `alias`. Empty until both responses have been received.
     pub(super) receipts: Vec<ResponseReceipt>,
 }
@@ -68,13 +68,13 @@ pub(super) struct TargetLister<'a> {
     pub(super) retries: &'a RetryState,
     pub(super) options: &'a WarmOptions,
     /// The path of the mirror, which ends with a slash.
-    pub(super) mirror: &'a str,
+    pub(super) mirror_path: &'a str,
     pub(super) login: Option<&'a HeaderValue>,
-    pub(super) wanted: Vec<WantedResponse>,
+    pub(super) wanted_responses: Vec<WantedResponse>,
     /// The first error that occurred while fetching an optional document.
-    pub(super) skipped: Option<WarmError>,
+    pub(super) optional_error: Option<WarmError>,
     /// The target machines for which a package from a lock file has no compatible wheel, if any.
-    pub(super) gap: Option<WheelGap>,
+    pub(super) wheel_gap: Option<WheelGap>,
 }
 
 impl WantedResponse {
@@ -84,9 +84,9 @@ impl WantedResponse {
             alias: None,
             is_file: true,
             len,
-            configuration: None,
+            config_file_name: None,
             digest: None,
-            allowed: Vec::new(),
+            allowed_digests: Vec::new(),
             receipts: Vec::new(),
         }
     }
@@ -95,8 +95,9 @@ impl WantedResponse {
 impl FetchedDocument {
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, WarmError> {
         serde_json::from_slice(&self.bytes).map_err(|error| {
-            let why = format!("is not the expected JSON ({error}); has the node a mirror there?");
-            WarmError::unusable(&self.path, why)
+            let reason =
+                format!("is not the expected JSON ({error}); has the node a mirror there?");
+            WarmError::unusable(&self.path, reason)
         })
     }
 }
@@ -125,9 +126,9 @@ impl TargetLister<'_> {
         let attempt = || self.fetch_once(&request);
         let (receipt, document) =
             if may_retry { self.retries.run(attempt).await? } else { attempt().await? };
-        let len = Some(receipt.bytes);
+        let len = Some(receipt.body_len);
         let receipts = vec![receipt];
-        self.wanted.push(WantedResponse {
+        self.wanted_responses.push(WantedResponse {
             is_file: false,
             receipts,
             ..WantedResponse::file(request, len)
@@ -140,15 +141,15 @@ impl TargetLister<'_> {
         request: &ClientRequest,
     ) -> Result<(ResponseReceipt, FetchedDocument), WarmError> {
         let mut bytes = Vec::new();
-        let keep = |chunk: &[u8]| {
+        let append_chunk = |chunk: &[u8]| {
             if bytes.len() + chunk.len() > MAX_DOCUMENT_BYTES {
-                let why = format!("is longer than {} MiB", MAX_DOCUMENT_BYTES >> 20);
-                return Err(WarmError::unusable(&request.path, why));
+                let reason = format!("is longer than {} MiB", MAX_DOCUMENT_BYTES >> 20);
+                return Err(WarmError::unusable(&request.path, reason));
             }
             bytes.extend_from_slice(chunk);
             Ok(())
         };
-        let (receipt, headers) = self.requests.open(request).await?.read(keep).await?;
+        let (receipt, headers) = self.requests.open(request).await?.read(append_chunk).await?;
         let path = receipt.request.path.clone();
         Ok((receipt, FetchedDocument { path, headers, bytes }))
     }
@@ -160,19 +161,19 @@ impl TargetLister<'_> {
         request: ClientRequest,
     ) -> Result<Option<(T, FetchedDocument)>, WarmError> {
         // Stop retrying once one optional document has failed, because some services answer every request for such documents with 500.
-        match self.fetch_document_with(request, self.skipped.is_none()).await {
+        match self.fetch_document_with(request, self.optional_error.is_none()).await {
             Ok(document) => {
-                let found = document.json().ok().map(|json| (json, document));
-                self.wanted.pop_if(|wanted| {
-                    found.is_none()
-                        || !wanted.receipts.iter().all(ResponseReceipt::is_reported_stored)
+                let parsed_document = document.json().ok().map(|json| (json, document));
+                self.wanted_responses.pop_if(|response| {
+                    parsed_document.is_none()
+                        || !response.receipts.iter().all(ResponseReceipt::is_reported_stored)
                 });
-                return Ok(found);
+                return Ok(parsed_document);
             }
             Err(error) if error.is_fatal() => return Err(error),
             Err(WarmError::Refused { status, .. })
                 if matches!(status.as_u16(), 400..=406 | 410 | 501) => {}
-            Err(error) => self.skipped = self.skipped.take().or(Some(error)),
+            Err(error) => self.optional_error = self.optional_error.take().or(Some(error)),
         }
         Ok(None)
     }
@@ -184,9 +185,9 @@ impl TargetLister<'_> {
         link: &str,
     ) -> Result<String, WarmError> {
         let path = self.requests.resolve_link(&document.path, link);
-        path.filter(|path| path.starts_with(self.mirror)).ok_or_else(|| {
-            let why = "links to files that the mirror does not serve; add their host to allow_hosts in its route";
-            WarmError::unusable(&document.path, why)
+        path.filter(|path| path.starts_with(self.mirror_path)).ok_or_else(|| {
+            let reason = "links to files that the mirror does not serve; add their host to allow_hosts in its route";
+            WarmError::unusable(&document.path, reason)
         })
     }
 }

@@ -9,16 +9,20 @@ use super::transport::Transport;
 
 /// Hashes a response body, and checks the result against the digests that a lock file allows.
 pub(super) struct HashCheck<'a> {
-    allowed: &'a [Digest],
+    allowed_digests: &'a [Digest],
     hashers: Vec<Hasher>,
 }
 
 impl<'a> HashCheck<'a> {
-    /// Creates a check against the `allowed` digests. If `allowed` is empty, every body passes.
-    pub(super) fn new(allowed: &'a [Digest]) -> Self {
+    /// Creates a check against the `allowed_digests` digests. If `allowed_digests` is empty, every body passes.
+    pub(super) fn new(allowed_digests: &'a [Digest]) -> Self {
         let mut algorithms = HashSet::new();
-        let distinct = allowed.iter().filter(|digest| algorithms.insert(digest.algorithm()));
-        Self { allowed, hashers: distinct.filter_map(|digest| digest.hasher(None)).collect() }
+        let one_per_algorithm =
+            allowed_digests.iter().filter(|digest| algorithms.insert(digest.algorithm()));
+        Self {
+            allowed_digests,
+            hashers: one_per_algorithm.filter_map(|digest| digest.hasher(None)).collect(),
+        }
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
@@ -26,13 +30,16 @@ impl<'a> HashCheck<'a> {
     }
 
     pub(super) fn finish(self, path: &str) -> Result<(), WarmError> {
-        let is_allowed = self.hashers.iter().any(|hasher| self.allowed.contains(&hasher.actual()));
-        let Some(wrong) = self.hashers.first().filter(|_| !is_allowed) else { return Ok(()) };
-        let why = format!(
+        let is_allowed =
+            self.hashers.iter().any(|hasher| self.allowed_digests.contains(&hasher.actual()));
+        let Some(failed_hasher) = self.hashers.first().filter(|_| !is_allowed) else {
+            return Ok(());
+        };
+        let reason = format!(
             "has another hash than the lock allows, {}; check that the lock was made with this index",
-            wrong.actual()
+            failed_hasher.actual()
         );
-        Err(WarmError::unusable(path, why))
+        Err(WarmError::unusable(path, reason))
     }
 }
 
@@ -44,18 +51,22 @@ pub(super) fn url_to_node_path(node: &dyn Transport, url: &str) -> Option<String
 }
 
 /// Maps a lock file's package index `urls` to an ordered list of paths to try on the node. If a URL points to another server, all of the
-/// node's index paths (`known`) are tried instead. Paths that share more trailing segments with that URL come first.
-pub(super) fn index_paths(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
+/// node's index paths (`node_indexes`) are tried instead. Paths that share more trailing segments with that URL come first.
+pub(super) fn index_paths(
+    node: &dyn Transport,
+    urls: &[String],
+    node_indexes: &[String],
+) -> Vec<String> {
     let mut paths = Vec::new();
     for url in urls {
-        let mut meant =
-            url_to_node_path(node, url).map_or_else(|| known.to_vec(), |path| vec![path]);
-        meant.sort_by_key(|path| {
-            let [in_url, other] = [url, path].map(|text| text.trim_end_matches('/').rsplit('/'));
-            Reverse(in_url.zip(other).take_while(|(in_url, other)| in_url == other).count())
+        let mut candidates =
+            url_to_node_path(node, url).map_or_else(|| node_indexes.to_vec(), |path| vec![path]);
+        candidates.sort_by_key(|path| {
+            let [in_url, in_path] = [url, path].map(|text| text.trim_end_matches('/').rsplit('/'));
+            Reverse(in_url.zip(in_path).take_while(|(in_url, in_path)| in_url == in_path).count())
         });
-        meant.retain(|path| !paths.contains(path));
-        paths.extend(meant);
+        candidates.retain(|path| !paths.contains(path));
+        paths.extend(candidates);
     }
     paths
 }

@@ -38,36 +38,37 @@ struct Dist {
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
     name: &ArtifactName,
-    locked: Option<&LockedPackage>,
+    locked_package: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
     // Use the lock file's registry URL if it points to another path on this node, because an npm scope may have its own mirror.
-    let named =
-        locked.and_then(|package| url_to_node_path(lister.requests.0, package.indexes.first()?));
-    let other = named.filter(|path| !path.starts_with(lister.mirror));
+    let registry_path = locked_package
+        .and_then(|package| url_to_node_path(lister.requests.0, package.indexes.first()?));
+    let other_mirror = registry_path.filter(|path| !path.starts_with(lister.mirror_path));
     let path = format!(
         "{}{}",
-        other.as_deref().unwrap_or(lister.mirror),
+        other_mirror.as_deref().unwrap_or(lister.mirror_path),
         encoded(&name.repository).replace('/', "%2f")
     );
-    if other.is_some() {
-        lister.mirror = "/";
+    if other_mirror.is_some() {
+        lister.mirror_path = "/";
     }
     let request = ClientRequest { accept: Some(ACCEPT), ..lister.build_get(path) };
     let document = lister.fetch_document(request.clone()).await?;
     let Package { tags, versions } = document.json()?;
-    let typed = name.version.as_deref().unwrap_or("latest");
-    let version = tags.get(typed).map_or(typed, String::as_str);
+    let tag_or_version = name.version.as_deref().unwrap_or("latest");
+    let version = tags.get(tag_or_version).map_or(tag_or_version, String::as_str);
     let link = versions.get(version).and_then(|entry| entry.dist.as_ref()?.tarball.as_ref());
     let link = link.ok_or_else(|| {
-        let offer =
+        let suggestion =
             tags.get("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
-        let why = format!("is not in the registry; name a tag or an exact version{offer}");
-        WarmError::unusable(&name.to_string(), why)
+        let reason = format!("is not in the registry; name a tag or an exact version{suggestion}");
+        WarmError::unusable(&name.to_string(), reason)
     })?;
     let tarball =
         WantedResponse::file(lister.build_get(lister.resolve_link(&document, link)?), None);
-    let allowed = locked.map(|package| package.digests_of(link)).unwrap_or_default();
-    lister.wanted.push(WantedResponse { allowed, ..tarball });
+    let allowed_digests =
+        locked_package.map(|package| package.digests_of(link)).unwrap_or_default();
+    lister.wanted_responses.push(WantedResponse { allowed_digests, ..tarball });
     // Also cache the full metadata. pnpm may require a version's publication time, which the abbreviated form lacks.
     lister.fetch_optional::<serde::de::IgnoredAny>(lister.build_get(request.path.clone())).await?;
     lister.fetch_document(ClientRequest { is_for_any_host: true, ..request }).await?;

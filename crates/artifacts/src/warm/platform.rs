@@ -74,40 +74,48 @@ impl Platform {
 
     /// Whether this `--platform` value matches a manifest's platform, `offered`. A manifest without a variant matches every variant.
     fn includes(&self, offered: &ImagePlatform) -> bool {
-        let Self(wanted) = self;
-        let variants =
-            wanted.variant.as_ref().zip(offered.variant.as_ref()).filter(|_| self.libc().is_none());
-        wanted.os.is_empty()
-            || (&wanted.os, &wanted.architecture) == (&offered.os, &offered.architecture)
-                && variants.is_none_or(|(wanted, offered)| wanted == offered)
+        let Self(requested) = self;
+        let variants = requested
+            .variant
+            .as_ref()
+            .zip(offered.variant.as_ref())
+            .filter(|_| self.libc().is_none());
+        requested.os.is_empty()
+            || (&requested.os, &requested.architecture) == (&offered.os, &offered.architecture)
+                && variants.is_none_or(|(requested, offered)| requested == offered)
     }
 }
 
 /// Selects the manifests for `platforms` from an image index, and returns their digests. Includes their attestations, which docker also
 /// pulls. Fails if a platform has no image.
 pub(super) fn choose_manifests(
-    listed: &[ImagePart],
+    manifests: &[ImagePart],
     platforms: &[Platform],
 ) -> Result<Vec<String>, String> {
-    let fits = |part: &ImagePart, wanted: &Platform| {
-        part.platform.as_ref().is_none_or(|offered| wanted.includes(offered))
+    let matches_platform = |part: &ImagePart, requested: &Platform| {
+        part.platform.as_ref().is_none_or(|offered| requested.includes(offered))
     };
-    if let Some(Platform(lacked)) =
-        platforms.iter().find(|wanted| !listed.iter().any(|part| fits(part, wanted)))
+    if let Some(Platform(missing_platform)) = platforms
+        .iter()
+        .find(|requested| !manifests.iter().any(|part| matches_platform(part, requested)))
     {
-        let offered = listed.iter().filter_map(|part| part.platform.as_ref());
+        let offered = manifests.iter().filter_map(|part| part.platform.as_ref());
         let offered: BTreeSet<_> =
             offered.filter(|platform| platform.os != "unknown").map(ToString::to_string).collect();
         let offered = Vec::from_iter(offered).join(", ");
-        return Err(format!("has no image for {lacked}; give --platform one of: {offered}"));
+        return Err(format!(
+            "has no image for {missing_platform}; give --platform one of: {offered}"
+        ));
     }
-    let images = listed.iter().filter(|part| platforms.iter().any(|wanted| fits(part, wanted)));
+    let images = manifests
+        .iter()
+        .filter(|part| platforms.iter().any(|requested| matches_platform(part, requested)));
     let images: HashSet<_> = images.map(|part| &*part.digest).collect();
-    let chosen = listed.iter().filter(|part| {
+    let selected_manifests = manifests.iter().filter(|part| {
         images.contains(&*part.digest)
             || part.attested().is_some_and(|image| images.contains(image))
     });
-    Ok(chosen.map(|part| part.digest.clone()).collect())
+    Ok(selected_manifests.map(|part| part.digest.clone()).collect())
 }
 
 fn is_word(text: &str) -> bool {

@@ -15,7 +15,7 @@ const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 struct ReleaseFile {
     version: String,
     /// The parsed version, used for ordering. `None` if the version is not valid under PEP 440.
-    rank: Option<Version>,
+    parsed_version: Option<Version>,
     file: ProjectFile,
 }
 
@@ -24,39 +24,40 @@ struct ReleaseFile {
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
     name: &ArtifactName,
-    locked: Option<&LockedPackage>,
+    locked_package: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
-    let mirror = lister.mirror;
+    let mirror_path = lister.mirror_path;
     let mut paths = lister.options.indexes.clone();
-    let main = format!("{mirror}simple/");
-    if paths.is_empty() || locked.is_some() {
-        paths.push(main.clone());
+    let default_index = format!("{mirror_path}simple/");
+    if paths.is_empty() || locked_package.is_some() {
+        paths.push(default_index.clone());
     }
-    if let Some(package) = locked {
+    if let Some(package) = locked_package {
         paths = index_paths(lister.requests.0, &package.indexes, &paths);
     }
-    let has_hashes = locked.is_some_and(LockedPackage::has_hashes);
+    let has_hashes = locked_package.is_some_and(LockedPackage::has_hashes);
     let mut failures = Vec::new();
     for index in paths {
         // For any index but the default, allow links to every path on the node, because only the node knows that mirror's root. This is
         // safe because the links are fetched without credentials.
-        lister.mirror = if index == main { mirror } else { "/" };
-        lister.wanted.clear();
-        let error = match list_from_index(lister, &index, name, locked).await {
+        lister.mirror_path = if index == default_index { mirror_path } else { "/" };
+        lister.wanted_responses.clear();
+        let error = match list_from_index(lister, &index, name, locked_package).await {
             Ok(version) => return Ok(version),
             Err(error) => error,
         };
         // Try the next index only if the package is absent, or if the lock file's hashes will verify it. After any other failure, the next
         // index could supply an attacker's package of the same name.
-        let weight = match &error {
+        let priority = match &error {
             WarmError::Refused { status, .. } if matches!(status.as_u16(), 403 | 404) => 0,
             WarmError::NotInIndex(_) => 1,
             WarmError::Unusable { .. } if has_hashes => 2,
             _ => return Err(error),
         };
-        failures.push((weight, error));
+        failures.push((priority, error));
     }
-    let failure = failures.into_iter().max_by_key(|(weight, _)| *weight).map(|(_, error)| error);
+    let failure =
+        failures.into_iter().max_by_key(|(priority, _)| *priority).map(|(_, error)| error);
     Err(failure.unwrap_or_else(|| {
         WarmError::unusable(&name.to_string(), "has no index; name one with --index")
     }))
@@ -66,7 +67,7 @@ async fn list_from_index(
     lister: &mut TargetLister<'_>,
     index: &str,
     name: &ArtifactName,
-    locked: Option<&LockedPackage>,
+    locked_package: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
     let request = lister.build_get(format!("{index}{}/", name.repository));
     let page =
@@ -74,18 +75,18 @@ async fn list_from_index(
     let files = ProjectFile::all_in(&page.bytes).into_iter().filter_map(|file| {
         let place = Place { host: None, path: file.name.clone(), query: None };
         let version = name.kind.subject(&place)?.version?;
-        Some(ReleaseFile { rank: version.parse().ok(), version, file })
+        Some(ReleaseFile { parsed_version: version.parse().ok(), version, file })
     });
-    let shown = name.to_string();
+    let display_name = name.to_string();
     let files: Vec<_> = files.collect();
-    let (version, files) = match locked {
+    let (version, files) = match locked_package {
         Some(package) => select_locked_release(&files, package, index)?,
         None => select_release(files, name.version.as_deref())
-            .map_err(|why| WarmError::unusable(&shown, why))?,
+            .map_err(|reason| WarmError::unusable(&display_name, reason))?,
     };
-    let files = lister.options.selection.choose(&shown, files, |file| &file.name)?;
+    let files = lister.options.selection.choose(&display_name, files, |file| &file.name)?;
     let names: Vec<_> = files.iter().map(|file| &*file.name).collect();
-    lister.gap = locked.and_then(|package| package.find_wheel_gap(&names));
+    lister.wheel_gap = locked_package.and_then(|package| package.find_wheel_gap(&names));
     // Also cache the HTML page, if the index has one, because pip before 22.2 cannot read JSON. Skip this if the links are signed, because
     // a second page would carry different signatures.
     if page.bytes.trim_ascii_start().starts_with(b"{")
@@ -99,14 +100,17 @@ async fn list_from_index(
     for file in files {
         let path = lister.resolve_link(&page, &file.link)?;
         if file.has_metadata {
-            let (bare, query) = path.split_at(path.find('?').unwrap_or(path.len()));
-            let metadata =
-                WantedResponse::file(lister.build_get(format!("{bare}.metadata{query}")), Some(0));
-            lister.wanted.push(WantedResponse { is_file: false, ..metadata });
+            let (base_path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
+            let metadata = WantedResponse::file(
+                lister.build_get(format!("{base_path}.metadata{query}")),
+                Some(0),
+            );
+            lister.wanted_responses.push(WantedResponse { is_file: false, ..metadata });
         }
         let archive = WantedResponse::file(lister.build_get(path), file.len);
-        let allowed = locked.map(|package| package.digests_of(&file.name)).unwrap_or_default();
-        lister.wanted.push(WantedResponse { allowed, ..archive });
+        let allowed_digests =
+            locked_package.map(|package| package.digests_of(&file.name)).unwrap_or_default();
+        lister.wanted_responses.push(WantedResponse { allowed_digests, ..archive });
     }
     Ok(version)
 }
@@ -118,7 +122,7 @@ fn select_locked_release(
     package: &LockedPackage,
     index: &str,
 ) -> Result<(String, Vec<ProjectFile>), WarmError> {
-    let unusable = |why| WarmError::unusable(&format!("{} in {index}", package.name), why);
+    let unusable = |reason| WarmError::unusable(&format!("{} in {index}", package.name), reason);
     if files.is_empty() {
         return Err(unusable("has a page without files; check the mirror's login".to_owned()));
     }
@@ -126,26 +130,28 @@ fn select_locked_release(
         "{} is not in {index}; if it comes from another index, name that one's path at the node with --index",
         package.name
     ));
-    for version in package.versions_among(files.iter().map(|listed| &*listed.version)) {
-        let rank = version.parse::<Version>().ok();
-        let release = || {
-            files
-                .iter()
-                .filter(|listed| listed.version == version || rank.is_some() && listed.rank == rank)
+    for version in package.versions_among(files.iter().map(|entry| &*entry.version)) {
+        let parsed_version = version.parse::<Version>().ok();
+        let release_files = || {
+            files.iter().filter(|entry| {
+                entry.version == version
+                    || parsed_version.is_some() && entry.parsed_version == parsed_version
+            })
         };
-        let offered: Vec<_> =
-            release().map(|listed| (&*listed.file.name, listed.file.digest.as_ref())).collect();
-        match package.choose(&offered) {
-            Err(why) => error = unusable(why),
-            Ok(needed) => {
-                let chosen: Vec<_> = release()
-                    .zip(needed)
-                    .filter_map(|(listed, is_needed)| is_needed.then_some(listed))
+        let offered_files: Vec<_> =
+            release_files().map(|entry| (&*entry.file.name, entry.file.digest.as_ref())).collect();
+        match package.choose(&offered_files) {
+            Err(reason) => error = unusable(reason),
+            Ok(needed_flags) => {
+                let selected_files: Vec<_> = release_files()
+                    .zip(needed_flags)
+                    .filter_map(|(entry, is_needed)| is_needed.then_some(entry))
                     .collect();
-                let version = chosen.first().map_or(version, |listed| &listed.version).to_owned();
+                let version =
+                    selected_files.first().map_or(version, |entry| &entry.version).to_owned();
                 return Ok((
                     version,
-                    chosen.into_iter().map(|listed| listed.file.clone()).collect(),
+                    selected_files.into_iter().map(|entry| entry.file.clone()).collect(),
                 ));
             }
         }
@@ -153,31 +159,39 @@ fn select_locked_release(
     Err(error)
 }
 
-/// Selects a release as pip would, and returns its version and files. This is the `named` version, or else the newest that is not yanked. A
+/// Selects a release as pip would, and returns its version and files. This is the `requested_version` version, or else the newest that is not yanked. A
 /// pre-release is chosen only if there is no final release.
 fn select_release(
     mut files: Vec<ReleaseFile>,
-    named: Option<&str>,
+    requested_version: Option<&str>,
 ) -> Result<(String, Vec<ProjectFile>), String> {
-    let is_of = |listed: &ReleaseFile, version: &str, rank: &Option<Version>| {
-        listed.version == version || rank.is_some() && listed.rank == *rank
+    let has_version = |entry: &ReleaseFile, version: &str, parsed_version: &Option<Version>| {
+        entry.version == version
+            || parsed_version.is_some() && entry.parsed_version == *parsed_version
     };
-    let offered = files.iter().filter(|listed| !listed.file.is_yanked);
-    let newest = offered.max_by_key(|listed| {
-        (listed.rank.as_ref().map(|rank| !rank.any_prerelease()), &listed.rank)
+    let available_files = files.iter().filter(|entry| !entry.file.is_yanked);
+    let newest_version = available_files.max_by_key(|entry| {
+        (
+            entry.parsed_version.as_ref().map(|parsed_version| !parsed_version.any_prerelease()),
+            &entry.parsed_version,
+        )
     });
-    let newest = newest.map(|listed| listed.version.clone());
-    let wanted = named.or(newest.as_deref()).ok_or("has no release that is not yanked")?;
-    let rank = wanted.parse().ok();
-    files.retain(|listed| is_of(listed, wanted, &rank));
-    if files.iter().any(|listed| !listed.file.is_yanked) {
-        files.retain(|listed| !listed.file.is_yanked);
+    let newest_version = newest_version.map(|entry| entry.version.clone());
+    let target_version = requested_version
+        .or(newest_version.as_deref())
+        .ok_or("has no release that is not yanked")?;
+    let parsed_version = target_version.parse().ok();
+    files.retain(|entry| has_version(entry, target_version, &parsed_version));
+    if files.iter().any(|entry| !entry.file.is_yanked) {
+        files.retain(|entry| !entry.file.is_yanked);
     }
-    let version = files.first().map(|listed| listed.version.clone()).ok_or_else(|| {
-        let offer = newest.as_ref().map(|newest| format!("; the newest one is {newest}"));
-        format!("is no release in the index{}", offer.unwrap_or_default())
+    let version = files.first().map(|entry| entry.version.clone()).ok_or_else(|| {
+        let suggestion = newest_version
+            .as_ref()
+            .map(|newest_version| format!("; the newest one is {newest_version}"));
+        format!("is no release in the index{}", suggestion.unwrap_or_default())
     })?;
-    Ok((version, files.into_iter().map(|listed| listed.file).collect()))
+    Ok((version, files.into_iter().map(|entry| entry.file).collect()))
 }
 
 #[cfg(test)]
@@ -189,7 +203,7 @@ mod tests {
         let files = versions.split(' ').map(|text| {
             let version = text.trim_end_matches('!').to_owned();
             let file = ProjectFile { is_yanked: version != text, ..ProjectFile::default() };
-            ReleaseFile { rank: version.parse().ok(), version, file }
+            ReleaseFile { parsed_version: version.parse().ok(), version, file }
         });
         select_release(files.collect(), named).ok().map(|(version, files)| (version, files.len()))
     }

@@ -57,7 +57,7 @@ pub(super) struct ResponseReceipt {
     pub(super) request: ClientRequest,
     pub(super) outcome: CacheOutcome,
     /// The length of the body that was received.
-    pub(super) bytes: u64,
+    pub(super) body_len: u64,
     etag: Option<String>,
 }
 
@@ -85,8 +85,8 @@ impl ClientRequest {
     fn headers(&self) -> HeaderMap {
         let mut headers =
             HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(USER_AGENT_VALUE))]);
-        let warming = if self.is_for_any_host { FOR_ANY_HOST } else { "?1" };
-        headers.insert(WARMING, HeaderValue::from_static(warming));
+        let warming_value = if self.is_for_any_host { FOR_ANY_HOST } else { "?1" };
+        headers.insert(WARMING, HeaderValue::from_static(warming_value));
         headers.extend(self.accept.map(|accept| (ACCEPT, HeaderValue::from_static(accept))));
         headers.extend(self.login.clone().map(|login| (AUTHORIZATION, login)));
         headers
@@ -102,9 +102,9 @@ impl ResponseReceipt {
     /// Whether `stored` is the response that was received, rather than an older version that the cache failed to replace.
     pub(super) fn matches(&self, stored: &CheckedResponse) -> bool {
         match self.etag.as_ref().zip(stored.etag.as_ref()) {
-            Some((received, other)) => received == other,
+            Some((received_etag, stored_etag)) => received_etag == stored_etag,
             None if !self.is_reported_stored() => {
-                self.request.method == Method::HEAD || stored.len == Some(self.bytes)
+                self.request.method == Method::HEAD || stored.len == Some(self.body_len)
             }
             None => true,
         }
@@ -117,46 +117,50 @@ impl OpenResponse {
         header_str(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
     }
 
-    /// Reads the body, passing each chunk to `take`. Returns a summary of the response and its headers.
+    /// Reads the body, passing each chunk to `on_chunk`. Returns a summary of the response and its headers.
     pub(super) async fn read(
         self,
-        mut take: impl FnMut(&[u8]) -> Result<(), WarmError>,
+        mut on_chunk: impl FnMut(&[u8]) -> Result<(), WarmError>,
     ) -> Result<(ResponseReceipt, HeaderMap), WarmError> {
         let (head, mut body) = self.reply.into_parts();
-        let mut bytes = 0;
+        let mut body_len = 0;
         while let Some(chunk) = body.next().await.transpose()? {
-            bytes += chunk.len() as u64;
-            take(&chunk)?;
+            body_len += chunk.len() as u64;
+            on_chunk(&chunk)?;
         }
         let outcome = parse_cache_outcome(&head.headers);
         let etag = header_str(&head.headers, ETAG).map(Into::into);
-        Ok((ResponseReceipt { request: self.request, outcome, bytes, etag }, head.headers))
+        Ok((ResponseReceipt { request: self.request, outcome, body_len, etag }, head.headers))
     }
 }
 
 impl NodeRequests<'_> {
     /// Sends a request and follows redirects within the node. Fails unless the final response is successful.
-    pub(super) async fn open(self, first: &ClientRequest) -> Result<OpenResponse, WarmError> {
-        let path = &first.path;
-        let mut request = first.clone();
+    pub(super) async fn open(
+        self,
+        initial_request: &ClientRequest,
+    ) -> Result<OpenResponse, WarmError> {
+        let path = &initial_request.path;
+        let mut request = initial_request.clone();
         for _ in 0..=MAX_REDIRECTS {
             let reply = self.send(request.method.clone(), &request.path, request.headers()).await?;
             if is_part(reply.status(), reply.headers()) {
-                let why =
+                let reason =
                     "is answered with a part of the file; check how the origin handles ranges";
-                return Err(WarmError::unusable(path, why));
+                return Err(WarmError::unusable(path, reason));
             }
             if reply.status().is_success() {
                 return Ok(OpenResponse { request, reply });
             }
             let link =
                 header_str(reply.headers(), LOCATION).filter(|_| reply.status().is_redirection());
-            let Some(next) = link.map(|link| self.resolve_link(&request.path, link)) else {
+            let Some(next_path) = link.map(|link| self.resolve_link(&request.path, link)) else {
                 return Err(error_from_reply(self.0, path, reply).await);
             };
-            request.path = next.ok_or_else(|| {
-                let why = "redirects to another server; set follow_redirects = true in its route";
-                WarmError::unusable(path, why)
+            request.path = next_path.ok_or_else(|| {
+                let reason =
+                    "redirects to another server; set follow_redirects = true in its route";
+                WarmError::unusable(path, reason)
             })?;
             // Drop the credentials, because the redirect may lead to another route, whose origin must not receive them.
             request.login = None;
@@ -206,21 +210,22 @@ impl NodeRequests<'_> {
     pub(super) async fn bucket_page(
         self,
         folder: &str,
-        next: Option<&str>,
+        page_token: Option<&str>,
     ) -> Result<Option<BucketPage>, WarmError> {
-        let next = next.unwrap_or_default();
+        let page_token = page_token.unwrap_or_default();
         let mut headers = HeaderMap::new();
-        let question = format!("{LIST_FROM}{}", utf8_percent_encode(next, NON_ALPHANUMERIC));
-        if let Ok(question) = question.try_into() {
-            headers.insert(QUESTION.0, question);
+        let header_value =
+            format!("{LIST_FROM}{}", utf8_percent_encode(page_token, NON_ALPHANUMERIC));
+        if let Ok(header_value) = header_value.try_into() {
+            headers.insert(QUESTION.0, header_value);
         }
         let reply = self.send(Method::OPTIONS, folder, headers).await?;
         match reply.status() {
             StatusCode::NO_CONTENT => Ok(None),
             StatusCode::OK => {
                 let page = serde_json::from_slice(&read_body(reply, MAX_PAGE_BYTES).await);
-                let why = "cannot be listed; let OPTIONS requests reach the node";
-                page.map(Some).map_err(|_| WarmError::unusable(folder, why))
+                let reason = "cannot be listed; let OPTIONS requests reach the node";
+                page.map(Some).map_err(|_| WarmError::unusable(folder, reason))
             }
             _ => Err(error_from_reply(self.0, folder, reply).await),
         }
@@ -228,13 +233,13 @@ impl NodeRequests<'_> {
 
     /// Asks the node for the path of its `kind` mirror, such as `/pypi/`. Falls back to the preset's default path.
     pub(super) async fn mirror_path(self, kind: &dyn Preset) -> Result<String, WarmError> {
-        let about = kind.about();
+        let preset_info = kind.about();
         let mut headers = HeaderMap::new();
-        if let Ok(question) = format!("{WHERE_IS}{}", about.name).try_into() {
-            headers.insert(QUESTION.0, question);
+        if let Ok(header_value) = format!("{WHERE_IS}{}", preset_info.name).try_into() {
+            headers.insert(QUESTION.0, header_value);
         }
-        let reply = self.send(Method::OPTIONS, about.path, headers).await?;
-        Ok(header_str(reply.headers(), MIRROR_PATH).unwrap_or(about.path).to_owned())
+        let reply = self.send(Method::OPTIONS, preset_info.path, headers).await?;
+        Ok(header_str(reply.headers(), MIRROR_PATH).unwrap_or(preset_info.path).to_owned())
     }
 
     /// Resolves `link` against `path`. Returns `None` if the link points outside the node.
@@ -253,15 +258,16 @@ impl NodeRequests<'_> {
     ) -> Result<NodeReply, WarmError> {
         for _ in 0..MAX_RATE_LIMIT_RETRIES {
             let reply = self.0.send(method.clone(), path, headers.clone()).await?;
-            let is_limited = reply.status() == StatusCode::TOO_MANY_REQUESTS
+            let is_rate_limited = reply.status() == StatusCode::TOO_MANY_REQUESTS
                 && !reply.headers().contains_key(CACHE_STATUS);
-            let pause =
-                header_str(reply.headers(), RETRY_AFTER).and_then(|pause| pause.parse().ok());
-            let Some(pause) = pause.filter(|pause| is_limited && *pause <= MAX_RETRY_AFTER_SECS)
+            let delay_secs = header_str(reply.headers(), RETRY_AFTER)
+                .and_then(|delay_secs| delay_secs.parse().ok());
+            let Some(delay_secs) = delay_secs
+                .filter(|delay_secs| is_rate_limited && *delay_secs <= MAX_RETRY_AFTER_SECS)
             else {
                 return Ok(reply);
             };
-            tokio::time::sleep(Duration::from_secs(pause)).await;
+            tokio::time::sleep(Duration::from_secs(delay_secs)).await;
         }
         self.0.send(method, path, headers).await
     }
@@ -294,8 +300,8 @@ async fn read_body(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
 async fn error_from_reply(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmError {
     let status = reply.status();
     let retry_after = retry_after(status, reply.headers(), SystemTime::now());
-    let of_hub = header_str(reply.headers(), "x-error-message").map(str::to_owned);
-    let of_body = node
+    let hub_message = header_str(reply.headers(), "x-error-message").map(str::to_owned);
+    let body_message = node
         .detail_of(status, &String::from_utf8_lossy(&read_body(reply, MAX_MESSAGE_BYTES).await));
     let advice = match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
@@ -305,10 +311,10 @@ async fn error_from_reply(node: &dyn Transport, path: &str, reply: NodeReply) ->
         StatusCode::METHOD_NOT_ALLOWED => "a proxy in front of the node must pass on OPTIONS",
         _ => "the node's log may say more",
     };
-    let detail = match of_hub.unwrap_or(of_body).trim() {
+    let detail = match hub_message.unwrap_or(body_message).trim() {
         "" => advice.to_owned(),
-        outcome_of if status.is_client_error() => format!("{outcome_of}; {advice}"),
-        outcome_of => outcome_of.to_owned(),
+        message if status.is_client_error() => format!("{message}; {advice}"),
+        message => message.to_owned(),
     };
     WarmError::Refused { path: shown(path), status, detail, retry_after }
 }
@@ -319,20 +325,20 @@ fn parse_cache_outcome(headers: &HeaderMap) -> CacheOutcome {
     let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
     let entries = lines.flat_map(|line| line.split(',')).rev();
     let outcome_of = |entry: &str| {
-        let has = |word: &str| entry.split(';').any(|part| part.trim() == word);
-        if has("hit") || has("fwd-status=304") {
+        let has_parameter = |word: &str| entry.split(';').any(|part| part.trim() == word);
+        if has_parameter("hit") || has_parameter("fwd-status=304") {
             Some(CacheOutcome::Present)
         } else {
-            (has("stored") || has("collapsed")).then_some(CacheOutcome::Fetched)
+            (has_parameter("stored") || has_parameter("collapsed")).then_some(CacheOutcome::Fetched)
         }
     };
-    let of_members = entries.take_while(|entry| entry.trim_start().starts_with("straightway"));
-    let of_members: Vec<_> = of_members.collect();
-    let reason = of_members.iter().rev().find_map(|entry| {
+    let member_entries = entries.take_while(|entry| entry.trim_start().starts_with("straightway"));
+    let member_entries: Vec<_> = member_entries.collect();
+    let reason = member_entries.iter().rev().find_map(|entry| {
         let detail = entry.split(';').find_map(|part| part.trim().strip_prefix("detail="))?;
         Reason::ALL.into_iter().find(|reason| reason.name() == detail)
     });
-    of_members.into_iter().find_map(outcome_of).unwrap_or(CacheOutcome::NotStored(reason))
+    member_entries.into_iter().find_map(outcome_of).unwrap_or(CacheOutcome::NotStored(reason))
 }
 
 #[cfg(test)]

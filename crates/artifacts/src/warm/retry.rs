@@ -21,7 +21,7 @@ const MAX_EXHAUSTED_REQUESTS: usize = 4;
 /// The retry state shared by all requests of one `warm` run.
 #[derive(Default)]
 pub(super) struct RetryState {
-    exhausted: AtomicUsize,
+    exhausted_requests: AtomicUsize,
 }
 
 impl RetryState {
@@ -29,36 +29,41 @@ impl RetryState {
         &self,
         attempt: impl Fn() -> F,
     ) -> Result<T, WarmError> {
-        let mut done = 0;
+        let mut retry_count = 0;
         loop {
             let result = attempt().await;
-            let Some(pause) = self.next_delay(result.as_ref().err(), done) else { return result };
-            tokio::time::sleep(pause).await;
-            done += 1;
+            let Some(delay) = self.next_delay(result.as_ref().err(), retry_count) else {
+                return result;
+            };
+            tokio::time::sleep(delay).await;
+            retry_count += 1;
         }
     }
 
-    /// Returns the delay before the next attempt, given that `done` retries have been made. Returns `None` if the request succeeded or
+    /// Returns the delay before the next attempt, given that `retry_count` retries have been made. Returns `None` if the request succeeded or
     /// should not be retried.
-    fn next_delay(&self, error: Option<&WarmError>, done: usize) -> Option<Duration> {
-        let asked = match error {
+    fn next_delay(&self, error: Option<&WarmError>, retry_count: usize) -> Option<Duration> {
+        let requested_delay = match error {
             Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,
             // Retry a truncated body only once. A digest mismatch also truncates the body, and each attempt would then download the whole
             // file again.
-            Some(WarmError::Broken { .. }) if done == 0 => Duration::ZERO,
+            Some(WarmError::Broken { .. }) if retry_count == 0 => Duration::ZERO,
             Some(_) => return None,
             None => {
-                self.exhausted.store(0, Relaxed);
+                self.exhausted_requests.store(0, Relaxed);
                 return None;
             }
         };
-        let Some(ms) = BACKOFFS_MS.get(done) else {
-            self.exhausted.fetch_add(1, Relaxed);
+        let Some(backoff_ms) = BACKOFFS_MS.get(retry_count) else {
+            self.exhausted_requests.fetch_add(1, Relaxed);
             return None;
         };
-        let backoff = Duration::from_millis(ms + getrandom::u64().unwrap_or_default() % (ms / 4));
-        (asked <= MAX_RETRY_AFTER && self.exhausted.load(Relaxed) < MAX_EXHAUSTED_REQUESTS)
-            .then(|| backoff.max(asked))
+        let backoff = Duration::from_millis(
+            backoff_ms + getrandom::u64().unwrap_or_default() % (backoff_ms / 4),
+        );
+        (requested_delay <= MAX_RETRY_AFTER
+            && self.exhausted_requests.load(Relaxed) < MAX_EXHAUSTED_REQUESTS)
+            .then(|| backoff.max(requested_delay))
     }
 }
 
@@ -68,20 +73,21 @@ pub(super) fn retry_after(
     headers: &HeaderMap,
     now: SystemTime,
 ) -> Option<Duration> {
-    let is_of_node =
+    let is_node_error =
         headers.get(CONTENT_TYPE).is_some_and(|value| value == "application/problem+json");
     let is_transient = match status.as_u16() {
         // Retry only an upstream 429, which has a `Cache-Status` header. `send` has already retried any 429 from the node's own rate limit.
         429 => headers.contains_key(CACHE_STATUS),
         408 | 503 => true,
-        500 | 502 | 504 | 520..=524 => !is_of_node || headers.contains_key(TRANSIENT),
+        500 | 502 | 504 | 520..=524 => !is_node_error || headers.contains_key(TRANSIENT),
         _ => false,
     };
-    let asked = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).and_then(|text| {
-        let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
-        text.parse().ok().map(Duration::from_secs).or_else(until_date)
-    });
-    is_transient.then(|| asked.unwrap_or_default())
+    let requested_delay =
+        headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).and_then(|text| {
+            let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+            text.parse().ok().map(Duration::from_secs).or_else(until_date)
+        });
+    is_transient.then(|| requested_delay.unwrap_or_default())
 }
 
 #[cfg(test)]

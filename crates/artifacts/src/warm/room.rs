@@ -12,22 +12,24 @@ use crate::units::human_bytes;
 pub(super) struct CacheRooms {
     caches: HashMap<Option<String>, CacheRoom>,
     /// The cache capacity in bytes of each live member. Empty while any member's capacity is unknown.
-    sizes: Vec<u64>,
+    capacities: Vec<u64>,
     /// The number of cluster members, or 0 for a standalone node.
-    members: u64,
+    member_count: u64,
 }
 
 impl CacheRooms {
     pub(super) fn update(&mut self, report: &CheckReport) {
-        self.members = report.members;
+        self.member_count = report.members;
         self.caches.extend(report.caches.iter().map(|cache| (cache.member.clone(), cache.clone())));
-        if report.sizes.len() > self.sizes.len() {
-            self.sizes.clone_from(&report.sizes);
+        if report.sizes.len() > self.capacities.len() {
+            self.capacities.clone_from(&report.sizes);
         }
         // A standalone node or an older release reports no `sizes`. Derive them from the individual cache reports, once every member's
         // cache is known.
-        if self.caches.len() > self.sizes.len() && self.caches.len() as u64 >= self.members {
-            self.sizes = self.caches.values().map(|cache| cache.bytes).collect();
+        if self.caches.len() > self.capacities.len()
+            && self.caches.len() as u64 >= self.member_count
+        {
+            self.capacities = self.caches.values().map(|cache| cache.bytes).collect();
         }
     }
 
@@ -38,22 +40,22 @@ impl CacheRooms {
     /// Fails if files totalling `bytes` do not fit alongside the content already kept. `kept_bytes` is the part of `bytes` that is already
     /// kept, and is not counted twice.
     pub(super) fn check_total_fits(&self, bytes: u64, kept_bytes: u64) -> Result<(), WarmError> {
-        let room = self.total_capacity();
-        let of_others = self.kept_bytes().saturating_sub(kept_bytes);
-        let needed = bytes.saturating_add(of_others);
-        if needed <= room {
+        let capacity = self.total_capacity();
+        let other_kept_bytes = self.kept_bytes().saturating_sub(kept_bytes);
+        let needed_bytes = bytes.saturating_add(other_kept_bytes);
+        if needed_bytes <= capacity {
             return Ok(());
         }
-        let holder = if self.members > 1 { "cluster" } else { "cache" };
-        let kept =
-            (of_others > 0).then(|| format!(", of which {} are kept", human_bytes(of_others)));
+        let subject = if self.member_count > 1 { "cluster" } else { "cache" };
+        let kept_note = (other_kept_bytes > 0)
+            .then(|| format!(", of which {} are kept", human_bytes(other_kept_bytes)));
         Err(WarmError::NoRoom(format!(
-            "the files take {}, but the {holder} has room for {}{}{}; {} would hold them",
+            "the files take {}, but the {subject} has room for {}{}{}; {} would hold them",
             human_bytes(bytes),
-            human_bytes(room),
-            kept.unwrap_or_default(),
+            human_bytes(capacity),
+            kept_note.unwrap_or_default(),
             self.absent_members_note(),
-            self.suggest_size(needed),
+            self.suggest_size(needed_bytes),
         )))
     }
 
@@ -64,57 +66,57 @@ impl CacheRooms {
         len: u64,
         limit: u64,
     ) -> Result<(), WarmError> {
-        let room = self.total_capacity();
-        let is_set = self.caches.get(&None).is_some_and(|asked| limit < asked.bytes);
+        let capacity = self.total_capacity();
+        let has_max_object = self.caches.get(&None).is_some_and(|cache| limit < cache.bytes);
         // If no maximum object size is configured, the limit is the total capacity, because a file's slices can be spread over all members.
-        let limit = if is_set { limit } else { room };
+        let limit = if has_max_object { limit } else { capacity };
         if len <= limit {
             return Ok(());
         }
-        let holder = if self.members > 1 && !is_set { "cluster" } else { "node" };
+        let subject = if self.member_count > 1 && !has_max_object { "cluster" } else { "node" };
         // Suggest a size at which one member could hold the whole file, because not every file can be split across members.
-        let size = self.suggest_size_of_each(len);
-        let advice = match (is_set, len > room) {
+        let size_flag = self.suggest_size_of_each(len);
+        let advice = match (has_max_object, len > capacity) {
             (true, true) => {
-                format!("{size} and a larger --max-object, or max_object of its route,")
+                format!("{size_flag} and a larger --max-object, or max_object of its route,")
             }
             (true, false) => "a larger --max-object, or max_object of its route,".to_owned(),
-            (false, _) => size,
+            (false, _) => size_flag,
         };
-        let absence = if is_set { String::new() } else { self.absent_members_note() };
+        let absence_note = if has_max_object { String::new() } else { self.absent_members_note() };
         let len = human_bytes(len);
         let limit = human_bytes(limit);
-        let why = format!(
-            "has {len}, but the {holder} stores files of up to {limit}{absence}; {advice} would hold it"
+        let reason = format!(
+            "has {len}, but the {subject} stores files of up to {limit}{absence_note}; {advice} would hold it"
         );
-        Err(WarmError::unusable(path, why))
+        Err(WarmError::unusable(path, reason))
     }
 
-    /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `bytes` is the total size of all files being warmed,
+    /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `total_bytes` is the total size of all files being warmed,
     /// and `is_for_keep` says whether `--keep` was given.
     pub(super) fn explain_missing(
         &self,
         reason: Option<Reason>,
         len: u64,
-        bytes: u64,
+        total_bytes: u64,
         is_for_keep: bool,
     ) -> String {
         match reason {
             None => format!(
                 "it was evicted or purged, or the disk failed (see the node's log); {} would leave more room{}",
-                self.suggest_size(bytes.saturating_add(self.kept_bytes())),
+                self.suggest_size(total_bytes.saturating_add(self.kept_bytes())),
                 if is_for_keep { "" } else { ", and --keep prevents eviction" },
             ),
-            Some(Reason::TooLarge) if self.members > 1 => {
-                let has_choice =
-                    self.sizes.iter().any(|size| *size < len) && len <= self.largest_capacity();
-                let keep = if has_choice && !is_for_keep {
+            Some(Reason::TooLarge) if self.member_count > 1 => {
+                let fits_some_members = self.capacities.iter().any(|size| *size < len)
+                    && len <= self.largest_capacity();
+                let keep_hint = if fits_some_members && !is_for_keep {
                     ", and --keep chooses a voter with room"
                 } else {
                     ""
                 };
                 format!(
-                    "it is too large for the member that owns it; at least {} would hold it, unless --max-object is set{keep}",
+                    "it is too large for the member that owns it; at least {} would hold it, unless --max-object is set{keep_hint}",
                     self.suggest_size_of_each(len.saturating_mul(2)),
                 )
             }
@@ -131,36 +133,40 @@ impl CacheRooms {
     /// The total cache capacity of the live members. Returns `u64::MAX` while any capacity is unknown, so that files that might fit are not
     /// rejected.
     fn total_capacity(&self) -> u64 {
-        if self.sizes.is_empty() {
+        if self.capacities.is_empty() {
             return u64::MAX;
         }
-        self.sizes.iter().copied().fold(0, u64::saturating_add)
+        self.capacities.iter().copied().fold(0, u64::saturating_add)
     }
 
     fn largest_capacity(&self) -> u64 {
-        let asked = self.caches.values().map(|cache| cache.bytes);
-        asked.chain(self.sizes.iter().copied()).max().unwrap_or_default()
+        let cache_sizes = self.caches.values().map(|cache| cache.bytes);
+        cache_sizes.chain(self.capacities.iter().copied()).max().unwrap_or_default()
     }
 
     /// Formats a note about unavailable members, to append to an error message about cluster capacity.
     fn absent_members_note(&self) -> String {
-        let present = self.sizes.len() as u64;
-        if present == 0 || present >= self.members {
+        let live_members = self.capacities.len() as u64;
+        if live_members == 0 || live_members >= self.member_count {
             return String::new();
         }
-        format!(" while only {present} of its {} members answer", self.members)
+        format!(" while only {live_members} of its {} members answer", self.member_count)
     }
 
     /// Suggests a `--size` flag with which the caches together could hold `bytes`. The suggestion always exceeds the current size.
     fn suggest_size(&self, bytes: u64) -> String {
-        let present = if self.sizes.is_empty() { self.members } else { self.sizes.len() as u64 };
-        self.suggest_size_of_each(bytes.div_ceil(present.max(1)).max(self.largest_capacity()))
+        let live_members = if self.capacities.is_empty() {
+            self.member_count
+        } else {
+            self.capacities.len() as u64
+        };
+        self.suggest_size_of_each(bytes.div_ceil(live_members.max(1)).max(self.largest_capacity()))
     }
 
     /// Suggests a `--size` flag with which each cache could hold `bytes`.
     fn suggest_size_of_each(&self, bytes: u64) -> String {
         let size = size_to_hold(bytes);
-        format!("--size {size}{}", if self.members > 1 { " on each member" } else { "" })
+        format!("--size {size}{}", if self.member_count > 1 { " on each member" } else { "" })
     }
 }
 

@@ -25,10 +25,10 @@ impl FromStr for FilePattern {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut signs: Vec<char> = text.chars().chain(text.ends_with('/').then_some('*')).collect();
+        let mut chars: Vec<char> = text.chars().chain(text.ends_with('/').then_some('*')).collect();
         // Collapse `**` to `*`, because the `glob` crate treats `**` specially and `fnmatch` does not.
-        signs.dedup_by(|sign, before| *sign == '*' && *before == '*');
-        let pattern = Pattern::new(&String::from_iter(signs));
+        chars.dedup_by(|current, previous| *current == '*' && *previous == '*');
+        let pattern = Pattern::new(&String::from_iter(chars));
         pattern.map(Self).map_err(|error| format!("{}; write [[] for a bracket", error.msg))
     }
 }
@@ -46,19 +46,19 @@ impl FileSelection {
         files: Vec<T>,
         path_of: impl Fn(&T) -> &str,
     ) -> Result<Vec<T>, WarmError> {
-        let (chosen, others): (Vec<T>, Vec<T>) =
+        let (selected_files, excluded_files): (Vec<T>, Vec<T>) =
             files.into_iter().partition(|file| self.matches(path_of(file)));
-        if !chosen.is_empty() {
-            return Ok(chosen);
+        if !selected_files.is_empty() {
+            return Ok(selected_files);
         }
-        let examples: Vec<_> = others.iter().take(MAX_EXAMPLES).map(path_of).collect();
-        let why = match examples.join(", ") {
-            none if none.is_empty() => "has no files".to_owned(),
-            some => format!(
-                "has no file that --include and --exclude select; it has files such as {some}"
+        let examples: Vec<_> = excluded_files.iter().take(MAX_EXAMPLES).map(path_of).collect();
+        let reason = match examples.join(", ") {
+            names if names.is_empty() => "has no files".to_owned(),
+            example_names => format!(
+                "has no file that --include and --exclude select; it has files such as {example_names}"
             ),
         };
-        Err(WarmError::unusable(name, why))
+        Err(WarmError::unusable(name, reason))
     }
 
     fn matches(&self, path: &str) -> bool {

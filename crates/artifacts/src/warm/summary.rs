@@ -45,17 +45,19 @@ impl WarmSummary {
 
     /// Formats one output line for each keep (eviction exemption) that was created or released.
     pub fn keep_lines(&self) -> impl Iterator<Item = String> {
-        let kept = self.kept.iter().flatten().map(|keep| {
-            let end = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));
-            let time = keep.kept_until_ms.map(|ms| format!("until {}", fmt_http_date(end(ms))));
-            format!("{} is kept {}", shown(&keep.name), time.as_deref().unwrap_or("forever"))
+        let kept_lines = self.kept.iter().flatten().map(|keep| {
+            let expiry = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));
+            let until_text =
+                keep.kept_until_ms.map(|ms| format!("until {}", fmt_http_date(expiry(ms))));
+            format!("{} is kept {}", shown(&keep.name), until_text.as_deref().unwrap_or("forever"))
         });
-        let released = self.released.iter().flatten().map(|keep| {
-            let stays = self.still_kept.contains(&keep.name);
-            let result = if stays { "has one hold less, and stays kept" } else { "is released" };
+        let released_lines = self.released.iter().flatten().map(|keep| {
+            let is_still_kept = self.still_kept.contains(&keep.name);
+            let result =
+                if is_still_kept { "has one hold less, and stays kept" } else { "is released" };
             format!("{} {result}", shown(&keep.name))
         });
-        kept.chain(released)
+        kept_lines.chain(released_lines)
     }
 }
 

@@ -61,22 +61,22 @@ pub struct Warming<'a> {
     observer: &'a dyn WarmObserver,
     targets: Vec<TargetState>,
     items: Vec<WarmItem>,
-    rooms: CacheRooms,
-    kept: Option<Vec<KeepSummary>>,
-    released: Option<Vec<KeepSummary>>,
+    capacity: CacheRooms,
+    created_keeps: Option<Vec<KeepSummary>>,
+    released_keeps: Option<Vec<KeepSummary>>,
     still_kept: Vec<String>,
 }
 
 struct TargetState {
     target: WarmTarget,
     /// The artifact name with the resolved commit, digest or version. Set once the target's files have been listed.
-    version: Option<ArtifactName>,
+    resolved_name: Option<ArtifactName>,
     /// True if the user named this target, and false if it was added as a dependency of another target.
-    is_named: bool,
-    needs: Vec<ModelDependency>,
+    is_explicit: bool,
+    dependencies: Vec<ModelDependency>,
     has_failed: AtomicBool,
     /// Whether the target was abandoned after an error, so that no more requests are sent for it.
-    is_given_up: AtomicBool,
+    is_abandoned: AtomicBool,
 }
 
 impl<'a> Warming<'a> {
@@ -92,7 +92,7 @@ impl<'a> Warming<'a> {
             WarmTarget::Path(path) => seen.insert(path.clone()),
             // Compare the whole entry, because two lock files may require different files or hashes for the same version.
             WarmTarget::Locked(package) => seen.insert(format!("{package:?}")),
-            named => seen.insert(named.to_string()),
+            artifact => seen.insert(artifact.to_string()),
         });
         Self {
             requests: NodeRequests(node),
@@ -101,9 +101,9 @@ impl<'a> Warming<'a> {
             observer,
             targets: targets.map(TargetState::new).collect(),
             items: Vec::new(),
-            rooms: CacheRooms::default(),
-            kept: None,
-            released: None,
+            capacity: CacheRooms::default(),
+            created_keeps: None,
+            released_keeps: None,
             still_kept: Vec::new(),
         }
     }
@@ -122,8 +122,8 @@ impl<'a> Warming<'a> {
         self.list().await?;
         self.query_cache().await?;
         // A single file needs no `HEAD` request, because its `GET` reports the size early enough. `--keep` must check all sizes up front.
-        if is_for_keep || self.items.iter().filter(|item| item.wanted.is_file).count() > 1 {
-            self.fetch_sizes(|item| item.wanted.len.is_none()).await?;
+        if is_for_keep || self.items.iter().filter(|item| item.response.is_file).count() > 1 {
+            self.fetch_sizes(|item| item.response.len.is_none()).await?;
         }
         Ok(())
     }
@@ -132,15 +132,15 @@ impl<'a> Warming<'a> {
     /// large.
     async fn check_sizes(&mut self) -> Result<(), WarmError> {
         for item in &self.items {
-            let path = &item.wanted.request.path;
-            let len = item.wanted.len.unwrap_or_default();
-            if let Err(error) = self.rooms.check_file_fits(path, len, item.max_object) {
+            let path = &item.response.request.path;
+            let len = item.response.len.unwrap_or_default();
+            if let Err(error) = self.capacity.check_file_fits(path, len, item.max_object) {
                 self.fail(&item.targets, &error, true);
             }
         }
-        if self.check_room().is_err() && self.rooms.kept_bytes() > 0 {
+        if self.check_room().is_err() && self.capacity.kept_bytes() > 0 {
             // A file may already be kept under another URL. A `HEAD` request tells the node the file's digest, so that it can detect this.
-            self.fetch_sizes(|item| item.wanted.digest.is_some() && !item.is_stored).await?;
+            self.fetch_sizes(|item| item.response.digest.is_some() && !item.is_stored).await?;
             self.query_cache().await?;
         }
         self.check_room()
@@ -149,20 +149,23 @@ impl<'a> Warming<'a> {
     /// Fetches all files, and then refetches any that are missing from the cache, for as long as each round makes progress.
     async fn fetch(&mut self, lease: Option<&KeepLease<'_>>) -> Result<(), WarmError> {
         self.check_sizes().await?;
-        let mut pending = self.select_items(|item| item.wanted.receipts.is_empty());
-        let mut before = (u64::MAX, usize::MAX);
+        let mut pending_items = self.select_items(|item| item.response.receipts.is_empty());
+        let mut previous_remaining = (u64::MAX, usize::MAX);
         for _ in 0..MAX_ROUNDS {
-            self.fetch_items(pending).await?;
+            self.fetch_items(pending_items).await?;
             if let Some(lease) = lease {
                 self.renew(lease).await?;
             }
             self.confirm_stored().await?;
-            pending = self.select_items(|item| item.is_missing() && item.may_be_stored());
-            let left = (self.bytes_of(&pending), pending.len());
-            if pending.is_empty() || left >= before || self.check_room().is_err() {
+            pending_items = self.select_items(|item| item.is_missing() && item.may_be_stored());
+            let remaining = (self.bytes_of(&pending_items), pending_items.len());
+            if pending_items.is_empty()
+                || remaining >= previous_remaining
+                || self.check_room().is_err()
+            {
                 break;
             }
-            before = left;
+            previous_remaining = remaining;
         }
         self.warn_of_logins().await?;
         self.report_missing(lease.is_some());
@@ -172,35 +175,40 @@ impl<'a> Warming<'a> {
     /// Returns a summary of the run so far.
     pub fn summary(&self) -> WarmSummary {
         let mut summary = WarmSummary::default();
-        let mut counted = HashSet::new();
-        for item in self.items.iter().filter(|item| item.wanted.is_file) {
-            let Some(receipt) = item.wanted.receipts.first() else { continue };
+        let mut unstored_targets = HashSet::new();
+        for item in self.items.iter().filter(|item| item.response.is_file) {
+            let Some(receipt) = item.response.receipts.first() else { continue };
             match (item.is_stored, item.was_present) {
-                (true, true) => summary.present.add(receipt.bytes),
-                (true, false) => summary.fetched.add(receipt.bytes),
+                (true, true) => summary.present.add(receipt.body_len),
+                (true, false) => summary.fetched.add(receipt.body_len),
                 (false, _) => {
-                    summary.not_stored.add(receipt.bytes);
-                    counted.extend(item.targets.iter().copied());
+                    summary.not_stored.add(receipt.body_len);
+                    unstored_targets.extend(item.targets.iter().copied());
                 }
             }
         }
-        let has_failed = |at: &usize| self.targets[*at].has_failed.load(Relaxed);
-        let failed = (0..self.targets.len()).filter(|at| has_failed(at) && !counted.contains(at));
-        summary.failed = failed.count() as u64;
+        let has_failed = |index: &usize| self.targets[*index].has_failed.load(Relaxed);
+        let failed_targets = (0..self.targets.len())
+            .filter(|index| has_failed(index) && !unstored_targets.contains(index));
+        summary.failed = failed_targets.count() as u64;
         summary.still_kept.extend(self.still_kept.iter().cloned());
-        WarmSummary { kept: self.kept.clone(), released: self.released.clone(), ..summary }
+        WarmSummary {
+            kept: self.created_keeps.clone(),
+            released: self.released_keeps.clone(),
+            ..summary
+        }
     }
 
     /// Builds the request that tells the node which models were warmed partially, with `--include` or `--exclude`. Returns `None` if there
     /// are no such models.
     pub fn choice(&self) -> Option<ChoiceRequest> {
         let models = self.targets.iter().filter(|state| {
-            state.is_named
+            state.is_explicit
                 && matches!(state.target, WarmTarget::Model(_))
                 && !state.has_failed.load(Relaxed)
         });
         let names: Vec<_> =
-            models.filter_map(|state| Some(state.version.as_ref()?.to_string())).collect();
+            models.filter_map(|state| Some(state.resolved_name.as_ref()?.to_string())).collect();
         (!names.is_empty() && !self.options.selection.is_everything())
             .then(|| ChoiceRequest { host: self.host(), names })
     }
@@ -219,40 +227,48 @@ impl<'a> Warming<'a> {
     }
 
     async fn list(&mut self) -> Result<(), WarmError> {
-        let mut mirrors = HashMap::new();
-        mirrors.extend(self.options.huggingface_path.clone().map(|path| ("huggingface", path)));
-        for at in 0..self.targets.len() {
-            if let Some(kind) = self.targets[at].target.name().map(|name| name.kind)
-                && !mirrors.contains_key(kind.about().name)
+        let mut mirror_paths = HashMap::new();
+        mirror_paths
+            .extend(self.options.huggingface_path.clone().map(|path| ("huggingface", path)));
+        for index in 0..self.targets.len() {
+            if let Some(kind) = self.targets[index].target.name().map(|name| name.kind)
+                && !mirror_paths.contains_key(kind.about().name)
             {
-                mirrors.insert(kind.about().name, self.requests.mirror_path(kind).await?);
+                mirror_paths.insert(kind.about().name, self.requests.mirror_path(kind).await?);
             }
         }
-        self.list_targets(0..self.targets.len(), &mirrors).await?;
-        if self.options.with_needed { self.list_dependencies(&mirrors).await } else { Ok(()) }
+        self.list_targets(0..self.targets.len(), &mirror_paths).await?;
+        if self.options.with_needed { self.list_dependencies(&mirror_paths).await } else { Ok(()) }
     }
 
     async fn list_targets(
         &mut self,
         targets: Range<usize>,
-        mirrors: &HashMap<&'static str, String>,
+        mirror_paths: &HashMap<&'static str, String>,
     ) -> Result<(), WarmError> {
-        let list = |at: usize| self.list_one(&self.targets[at], mirrors).boxed();
-        let mut lists = self.for_each(targets.collect(), |at| vec![at], list).await?;
-        lists.sort_by_key(|(at, _)| *at);
-        let mut known = HashMap::new();
+        let list_target =
+            |target_index: usize| self.list_one(&self.targets[target_index], mirror_paths).boxed();
+        let mut lists = self
+            .for_each(targets.collect(), |target_index| vec![target_index], list_target)
+            .await?;
+        lists.sort_by_key(|(target_index, _)| *target_index);
+        let mut index_by_key = HashMap::new();
         let mut gaps = Vec::new();
-        for (at, (version, all, gap)) in lists {
-            gaps.extend(gap);
-            self.targets[at].version = version;
-            for wanted in all {
-                let key = (wanted.request.clone(), wanted.alias.clone(), wanted.allowed.clone());
-                let index = *known.entry(key).or_insert(self.items.len());
-                if index == self.items.len() {
-                    self.items.push(WarmItem::new(wanted));
+        for (target_index, (resolved_name, responses, wheel_gap)) in lists {
+            gaps.extend(wheel_gap);
+            self.targets[target_index].resolved_name = resolved_name;
+            for response in responses {
+                let key = (
+                    response.request.clone(),
+                    response.alias.clone(),
+                    response.allowed_digests.clone(),
+                );
+                let item_index = *index_by_key.entry(key).or_insert(self.items.len());
+                if item_index == self.items.len() {
+                    self.items.push(WarmItem::new(response));
                 }
-                if self.items[index].targets.last() != Some(&at) {
-                    self.items[index].targets.push(at);
+                if self.items[item_index].targets.last() != Some(&target_index) {
+                    self.items[item_index].targets.push(target_index);
                 }
             }
         }
@@ -266,8 +282,8 @@ impl<'a> Warming<'a> {
     /// which a Python wheel is missing.
     async fn list_one(
         &self,
-        TargetState { target, is_named, .. }: &TargetState,
-        mirrors: &HashMap<&'static str, String>,
+        TargetState { target, is_explicit, .. }: &TargetState,
+        mirror_paths: &HashMap<&'static str, String>,
     ) -> Result<(Option<ArtifactName>, Vec<WantedResponse>, Option<WheelGap>), WarmError> {
         let requests = self.requests;
         let retries = &self.retries;
@@ -278,13 +294,13 @@ impl<'a> Warming<'a> {
             {
                 return Ok((None, objects, None));
             }
-            let has_files = self.targets.iter().any(|state| {
+            let uses_selection = self.targets.iter().any(|state| {
                 matches!(state.target, WarmTarget::Model(_)) || state.target.is_python()
             });
-            if !options.selection.is_everything() && !has_files {
-                let why =
+            if !options.selection.is_everything() && !uses_selection {
+                let reason =
                     "leads to no bucket, so --include and --exclude have nothing to choose from";
-                return Err(WarmError::unusable(folder, why));
+                return Err(WarmError::unusable(folder, reason));
             }
         }
         let (mut name, login) = match target {
@@ -297,113 +313,118 @@ impl<'a> Warming<'a> {
             WarmTarget::Package(name) => (name.clone(), None),
             WarmTarget::Locked(package) => (package.name.clone(), None),
         };
-        let locked = if let WarmTarget::Locked(package) = target { Some(&**package) } else { None };
-        let mirror = mirrors.get(name.kind.about().name).map_or("/", String::as_str);
+        let locked_package =
+            if let WarmTarget::Locked(package) = target { Some(&**package) } else { None };
+        let mirror_path = mirror_paths.get(name.kind.about().name).map_or("/", String::as_str);
         let mut lister = TargetLister {
             requests,
             retries,
             options,
-            mirror,
+            mirror_path,
             login,
-            wanted: Vec::new(),
-            skipped: None,
-            gap: None,
+            wanted_responses: Vec::new(),
+            optional_error: None,
+            wheel_gap: None,
         };
-        let everything = FileSelection::default();
-        let selection = if *is_named { &options.selection } else { &everything };
+        let all_files = FileSelection::default();
+        let selection = if *is_explicit { &options.selection } else { &all_files };
         let Some(kind) = RecordKind::of(name.kind.about().name) else {
             return Err(WarmError::unusable(&name.to_string(), "cannot be warmed by its name"));
         };
         name.version = Some(match kind {
             RecordKind::HuggingFace => huggingface::list(&mut lister, &name, selection).await?,
             RecordKind::Docker => docker::list(&mut lister, &mut name).await?,
-            RecordKind::PyPi => pypi::list(&mut lister, &name, locked).await?,
-            RecordKind::Npm => npm::list(&mut lister, &name, locked).await?,
+            RecordKind::PyPi => pypi::list(&mut lister, &name, locked_package).await?,
+            RecordKind::Npm => npm::list(&mut lister, &name, locked_package).await?,
         });
-        if let Some(error) = lister.skipped {
+        if let Some(error) = lister.optional_error {
             self.observer
                 .warn(&format!("{target} may lack signatures or other details, because {error}"));
         }
-        Ok((Some(name), lister.wanted, lister.gap))
+        Ok((Some(name), lister.wanted_responses, lister.wheel_gap))
     }
 
     /// Asks the node for its capacity, and which of the wanted responses it already has. The query also makes the node evict those
     /// responses later than other objects.
     async fn query_cache(&mut self) -> Result<(), WarmError> {
-        let all = self.select_items(|_| true);
-        let first = all.first().copied();
-        let check = |at: usize| {
+        let indices = self.select_items(|_| true);
+        let first_index = indices.first().copied();
+        let check = |index: usize| {
             self.requests
-                .check_cached_with(&self.items[at].wanted.request, Some(at) == first)
+                .check_cached_with(&self.items[index].response.request, Some(index) == first_index)
                 .boxed()
         };
-        for (at, report) in self.for_each_item(all, check).await? {
+        for (index, report) in self.for_each_item(indices, check).await? {
             let Some(report) = report else { continue };
-            self.rooms.update(&report);
+            self.capacity.update(&report);
             let CheckReport { stored, max_object, is_kept, .. } = report;
-            let item = &mut self.items[at];
+            let item = &mut self.items[index];
             item.max_object = max_object;
             item.is_kept = is_kept;
             item.is_stored = stored.is_some();
-            item.wanted.len = item.wanted.len.or(stored.and_then(|stored| stored.len));
+            item.response.len = item.response.len.or(stored.and_then(|stored| stored.len));
         }
         Ok(())
     }
 
-    /// Sends `HEAD` requests to learn the sizes of the items that match `is_chosen`. Ignores failures, because a server may reject `HEAD`
+    /// Sends `HEAD` requests to learn the sizes of the items that match `predicate`. Ignores failures, because a server may reject `HEAD`
     /// but allow `GET`.
-    async fn fetch_sizes(&mut self, is_chosen: fn(&WarmItem) -> bool) -> Result<(), WarmError> {
+    async fn fetch_sizes(&mut self, predicate: fn(&WarmItem) -> bool) -> Result<(), WarmError> {
         let requests = self.requests;
-        let head = |at: usize| {
-            let get = self.items[at].wanted.request.clone();
-            let request = ClientRequest { method: Method::HEAD, ..get };
+        let head = |index: usize| {
+            let get_request = self.items[index].response.request.clone();
+            let request = ClientRequest { method: Method::HEAD, ..get_request };
             async move { Ok(requests.open(&request).await.ok().and_then(|head| head.len())) }
                 .boxed()
         };
-        for (at, len) in self.for_each_item(self.select_items(is_chosen), head).await? {
-            let wanted = &mut self.items[at].wanted;
-            wanted.len = wanted.len.or(len);
+        for (index, len) in self.for_each_item(self.select_items(predicate), head).await? {
+            let response = &mut self.items[index].response;
+            response.len = response.len.or(len);
         }
         Ok(())
     }
 
-    async fn fetch_items(&mut self, chosen: Vec<usize>) -> Result<(), WarmError> {
-        let files =
-            || chosen.iter().map(|at| &self.items[*at].wanted).filter(|wanted| wanted.is_file);
-        let bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
-        self.observer.begin(files().count(), bytes);
-        let receive = |at: usize| {
+    async fn fetch_items(&mut self, indices: Vec<usize>) -> Result<(), WarmError> {
+        let files = || {
+            indices
+                .iter()
+                .map(|index| &self.items[*index].response)
+                .filter(|response| response.is_file)
+        };
+        let total_bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
+        self.observer.begin(files().count(), total_bytes);
+        let fetch = |index: usize| {
             let warming = &*self;
-            let item = &self.items[at];
+            let item = &self.items[index];
             warming.retries.run(move || warming.fetch_item(item)).boxed()
         };
-        for (at, receipts) in self.for_each_item(chosen, receive).await? {
-            let item = &mut self.items[at];
-            let Some(first) = receipts.first() else { continue };
-            item.was_present &= first.outcome == CacheOutcome::Present;
-            item.wanted.len = Some(first.bytes);
-            item.wanted.receipts = receipts;
+        for (index, receipts) in self.for_each_item(indices, fetch).await? {
+            let item = &mut self.items[index];
+            let Some(first_receipt) = receipts.first() else { continue };
+            item.was_present &= first_receipt.outcome == CacheOutcome::Present;
+            item.response.len = Some(first_receipt.body_len);
+            item.response.receipts = receipts;
         }
         Ok(())
     }
 
     /// Fetches an item through the node, and its alias path if any, so that the node caches them. The bodies are discarded.
     async fn fetch_item(&self, item: &WarmItem) -> Result<Vec<ResponseReceipt>, WarmError> {
-        let WantedResponse { request, alias, is_file, allowed, .. } = &item.wanted;
-        let opened = self.requests.open(request).await?;
-        self.rooms.check_file_fits(
+        let WantedResponse { request, alias, is_file, allowed_digests, .. } = &item.response;
+        let response = self.requests.open(request).await?;
+        self.capacity.check_file_fits(
             &request.path,
-            opened.len().unwrap_or_default(),
+            response.len().unwrap_or_default(),
             item.max_object,
         )?;
-        let mut check = HashCheck::new(allowed);
-        let count = |chunk: &[u8]| {
-            check.update(chunk);
+        let mut hash_check = HashCheck::new(allowed_digests);
+        let on_chunk = |chunk: &[u8]| {
+            hash_check.update(chunk);
             self.observer.advance(if *is_file { chunk.len() as u64 } else { 0 });
             Ok(())
         };
-        let mut receipts = vec![opened.read(count).await?.0];
-        check.finish(&request.path)?;
+        let mut receipts = vec![response.read(on_chunk).await?.0];
+        hash_check.finish(&request.path)?;
         if let Some(alias) = alias {
             receipts.push(self.requests.open(alias).await?.read(|_| Ok(())).await?.0);
         }
@@ -412,15 +433,15 @@ impl<'a> Warming<'a> {
 
     /// Checks which of the fetched responses are actually in the cache.
     async fn confirm_stored(&mut self) -> Result<(), WarmError> {
-        let received = self.select_items(|item| !item.wanted.receipts.is_empty());
-        let check = |at: usize| self.is_stored(&self.items[at].wanted.receipts).boxed();
-        let checked = self.for_each_item(received, check).await?;
+        let received_items = self.select_items(|item| !item.response.receipts.is_empty());
+        let check = |index: usize| self.is_stored(&self.items[index].response.receipts).boxed();
+        let results = self.for_each_item(received_items, check).await?;
         // The files of abandoned targets were not checked above, so default to the status that each response reported.
         for item in &mut self.items {
-            item.is_stored = item.wanted.receipts.iter().all(ResponseReceipt::is_reported_stored);
+            item.is_stored = item.response.receipts.iter().all(ResponseReceipt::is_reported_stored);
         }
-        for (at, is_stored) in checked {
-            self.items[at].is_stored = is_stored;
+        for (index, is_stored) in results {
+            self.items[index].is_stored = is_stored;
         }
         Ok(())
     }
@@ -442,15 +463,17 @@ impl<'a> Warming<'a> {
     /// unavailable. The check asks the node whether each response is also stored for anonymous clients. As a side effect, the node makes
     /// any such anonymous copy durable.
     async fn warn_of_logins(&self) -> Result<(), WarmError> {
-        let personal =
-            self.select_items(|item| item.is_stored && item.wanted.request.login.is_some());
-        let check =
-            |at: usize| self.is_stored_for_anonymous(&self.items[at].wanted.receipts).boxed();
-        let checked = self.for_each_item(personal, check).await?;
-        let closed = checked.iter().filter(|(_, is_open)| !is_open);
-        let closed: HashSet<_> = closed.flat_map(|(at, _)| &self.items[*at].targets).collect();
-        for (at, state) in self.targets.iter().enumerate() {
-            if closed.contains(&at) && !state.has_failed.load(Relaxed) {
+        let items_with_login =
+            self.select_items(|item| item.is_stored && item.response.request.login.is_some());
+        let check = |index: usize| {
+            self.is_stored_for_anonymous(&self.items[index].response.receipts).boxed()
+        };
+        let results = self.for_each_item(items_with_login, check).await?;
+        let login_only = results.iter().filter(|(_, is_public)| !is_public);
+        let login_only: HashSet<_> =
+            login_only.flat_map(|(index, _)| &self.items[*index].targets).collect();
+        for (index, state) in self.targets.iter().enumerate() {
+            if login_only.contains(&index) && !state.has_failed.load(Relaxed) {
                 let is_model = matches!(state.target, WarmTarget::Model(_));
                 let login = if is_model { "HF_TOKEN" } else { "login" };
                 self.observer.warn(&format!(
@@ -482,99 +505,112 @@ impl<'a> Warming<'a> {
 
     /// Reports one error for each target that has a response missing from the cache.
     fn report_missing(&self, is_for_keep: bool) {
-        let missing = self.select_items(WarmItem::is_missing);
+        let missing_items = self.select_items(WarmItem::is_missing);
         if let Err(error) = self.check_room() {
-            let targets = missing.iter().flat_map(|at| &self.items[*at].targets);
+            let targets = missing_items.iter().flat_map(|index| &self.items[*index].targets);
             return self.fail(&targets.copied().collect::<Vec<_>>(), &error, false);
         }
-        let bytes = self.bytes_of(&self.select_items(|_| true));
-        let mut counts = vec![0; self.targets.len()];
-        missing.iter().flat_map(|at| &self.items[*at].targets).for_each(|at| counts[*at] += 1);
-        for item in missing.iter().map(|at| &self.items[*at]) {
-            let len = item.wanted.len.unwrap_or(0);
-            let why = self.rooms.explain_missing(item.not_stored_reason(), len, bytes, is_for_keep);
-            for at in &item.targets {
-                let path = shown(&item.wanted.request.path);
-                let target = &self.targets[*at].target;
-                let more = counts[*at] - 1;
-                let more = (more > 0).then(|| format!(", like {more} more of {target}"));
-                let why =
-                    format!("was delivered but not stored{}: {why}", more.unwrap_or_default());
-                self.fail(&[*at], &WarmError::Unusable { path, why }, false);
+        let total_bytes = self.bytes_of(&self.select_items(|_| true));
+        let mut missing_counts = vec![0; self.targets.len()];
+        missing_items
+            .iter()
+            .flat_map(|index| &self.items[*index].targets)
+            .for_each(|index| missing_counts[*index] += 1);
+        for item in missing_items.iter().map(|index| &self.items[*index]) {
+            let len = item.response.len.unwrap_or(0);
+            let reason = self.capacity.explain_missing(
+                item.not_stored_reason(),
+                len,
+                total_bytes,
+                is_for_keep,
+            );
+            for index in &item.targets {
+                let path = shown(&item.response.request.path);
+                let target = &self.targets[*index].target;
+                let more_missing = missing_counts[*index] - 1;
+                let more_missing =
+                    (more_missing > 0).then(|| format!(", like {more_missing} more of {target}"));
+                let reason = format!(
+                    "was delivered but not stored{}: {reason}",
+                    more_missing.unwrap_or_default()
+                );
+                self.fail(&[*index], &WarmError::Unusable { path, why: reason }, false);
             }
         }
     }
 
     fn check_room(&self) -> Result<(), WarmError> {
-        let [all, kept] =
+        let [storable_items, kept_items] =
             [self.select_items(WarmItem::may_be_stored), self.select_items(|item| item.is_kept)];
-        self.rooms.check_total_fits(self.bytes_of(&all), self.bytes_of(&kept))
+        self.capacity.check_total_fits(self.bytes_of(&storable_items), self.bytes_of(&kept_items))
     }
 
-    /// Sums the known sizes of the items at the indices `chosen`. Items with the same digest count once.
-    fn bytes_of(&self, chosen: &[usize]) -> u64 {
+    /// Sums the known sizes of the items at the indices `indices`. Items with the same digest count once.
+    fn bytes_of(&self, indices: &[usize]) -> u64 {
         let mut digests = HashSet::new();
-        let all = chosen.iter().map(|at| &self.items[*at].wanted);
-        let distinct =
-            all.filter(|wanted| wanted.digest.as_ref().is_none_or(|digest| digests.insert(digest)));
-        distinct.filter_map(|wanted| wanted.len).fold(0, u64::saturating_add)
+        let responses = indices.iter().map(|index| &self.items[*index].response);
+        let distinct = responses.filter(|response| {
+            response.digest.as_ref().is_none_or(|digest| digests.insert(digest))
+        });
+        distinct.filter_map(|response| response.len).fold(0, u64::saturating_add)
     }
 
     /// Returns the indices of the items that match a predicate and are still needed by a target.
-    fn select_items(&self, is_chosen: fn(&WarmItem) -> bool) -> Vec<usize> {
+    fn select_items(&self, predicate: fn(&WarmItem) -> bool) -> Vec<usize> {
         let items = self.items.iter().enumerate();
-        let chosen = items.filter(|(_, item)| is_chosen(item) && self.is_any_active(&item.targets));
-        chosen.map(|(at, _)| at).collect()
+        let matches =
+            items.filter(|(_, item)| predicate(item) && self.is_any_active(&item.targets));
+        matches.map(|(index, _)| index).collect()
     }
 
     fn is_any_active(&self, targets: &[usize]) -> bool {
-        targets.iter().any(|at| !self.targets[*at].is_given_up.load(Relaxed))
+        targets.iter().any(|index| !self.targets[*index].is_abandoned.load(Relaxed))
     }
 
-    /// Marks `targets` as failed, and reports `error` unless all of them had already failed. With `gives_up`, also stops further requests
+    /// Marks `targets` as failed, and reports `error` unless all of them had already failed. With `should_abandon`, also stops further requests
     /// for them.
-    fn fail(&self, targets: &[usize], error: &WarmError, gives_up: bool) {
-        let mut is_news = false;
-        for state in targets.iter().map(|at| &self.targets[*at]) {
-            is_news |= !state.has_failed.swap(true, Relaxed);
-            state.is_given_up.fetch_or(gives_up, Relaxed);
+    fn fail(&self, targets: &[usize], error: &WarmError, should_abandon: bool) {
+        let mut is_new_failure = false;
+        for state in targets.iter().map(|index| &self.targets[*index]) {
+            is_new_failure |= !state.has_failed.swap(true, Relaxed);
+            state.is_abandoned.fetch_or(should_abandon, Relaxed);
         }
-        if is_news {
+        if is_new_failure {
             self.observer.fail(error);
         }
     }
 
     async fn for_each_item<'w, T>(
         &self,
-        chosen: Vec<usize>,
+        indices: Vec<usize>,
         work: impl Fn(usize) -> BoxFuture<'w, Result<T, WarmError>>,
     ) -> Result<Vec<(usize, T)>, WarmError> {
-        self.for_each(chosen, |at| self.items[at].targets.clone(), work).await
+        self.for_each(indices, |index| self.items[index].targets.clone(), work).await
     }
 
-    /// Runs `work` for each index in `numbers` with limited concurrency, and returns the successful results. An error fails the targets
+    /// Runs `work` for each index in `indices` with limited concurrency, and returns the successful results. An error fails the targets
     /// that `targets_of` returns for that index. No further work starts for a target that the service has rejected.
     async fn for_each<'w, T>(
         &self,
-        numbers: Vec<usize>,
+        indices: Vec<usize>,
         targets_of: impl Fn(usize) -> Vec<usize>,
         work: impl Fn(usize) -> BoxFuture<'w, Result<T, WarmError>>,
     ) -> Result<Vec<(usize, T)>, WarmError> {
-        let mut waiting = numbers.into_iter();
-        let mut running = FuturesUnordered::new();
-        let mut done = Vec::new();
+        let mut queue = indices.into_iter();
+        let mut in_flight = FuturesUnordered::new();
+        let mut results = Vec::new();
         loop {
-            while running.len() < self.options.jobs.max(1)
-                && let Some(at) = waiting.find(|at| self.is_any_active(&targets_of(*at)))
+            while in_flight.len() < self.options.jobs.max(1)
+                && let Some(index) = queue.find(|index| self.is_any_active(&targets_of(*index)))
             {
-                running.push(futures_util::future::join(std::future::ready(at), work(at)));
+                in_flight.push(futures_util::future::join(std::future::ready(index), work(index)));
             }
-            match running.next().await {
-                None => return Ok(done),
-                Some((at, Ok(result))) => done.push((at, result)),
+            match in_flight.next().await {
+                None => return Ok(results),
+                Some((index, Ok(result))) => results.push((index, result)),
                 Some((_, Err(error))) if error.is_fatal() => return Err(error),
-                Some((at, Err(error))) => {
-                    self.fail(&targets_of(at), &error, error.is_client_error());
+                Some((index, Err(error))) => {
+                    self.fail(&targets_of(index), &error, error.is_client_error());
                 }
             }
         }
@@ -585,11 +621,11 @@ impl TargetState {
     fn new(target: WarmTarget) -> Self {
         Self {
             target,
-            version: None,
-            is_named: true,
-            needs: Vec::new(),
+            resolved_name: None,
+            is_explicit: true,
+            dependencies: Vec::new(),
             has_failed: AtomicBool::new(false),
-            is_given_up: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
         }
     }
 }

@@ -17,74 +17,75 @@ const MAX_SCANS: usize = 4;
 /// The kept versions that match an artifact name.
 #[derive(Default)]
 pub(super) struct KeptSelection {
-    pub(super) found: Vec<Artifact>,
+    pub(super) artifacts: Vec<Artifact>,
     /// The names of the kept versions that have no stored files at any mirror.
-    pub(super) absent: Vec<String>,
+    pub(super) absent_names: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
-/// Finds all kept (eviction-protected) versions that match the user's input, `typed`. `beginning` is the same input parsed as a name
+/// Finds all kept (eviction-protected) versions that match the user's input, `input`. `prefix` is the same input parsed as a name
 /// prefix. If the kept versions change while the cache is being scanned, the scan is repeated. Otherwise a newly kept version would be
 /// exported without its files.
 pub(super) async fn select(
     artifacts: &Artifacts,
-    typed: &str,
-    beginning: &ArtifactName,
+    input: &str,
+    prefix: &ArtifactName,
 ) -> Result<(KeptSelection, Vec<MissingMember>), KeepError> {
     for _ in 0..MAX_SCANS {
-        let before = kept_file_counts(&artifacts.keeps.ledger.read(), beginning);
-        let (name, stored, missing) = scan(artifacts, typed, beginning).await?;
+        let counts_before = kept_file_counts(&artifacts.keeps.ledger.read(), prefix);
+        let (name, stored_artifacts, missing_members) = scan(artifacts, input, prefix).await?;
         let ledger = artifacts.keeps.ledger.read();
-        if kept_file_counts(&ledger, beginning) == before {
-            return Ok((select_from_stored(&ledger, &name, &stored), missing));
+        if kept_file_counts(&ledger, prefix) == counts_before {
+            return Ok((select_from_stored(&ledger, &name, &stored_artifacts), missing_members));
         }
     }
     Err(KeepError::Conflict(format!(
-        "other commands are changing the keeps of {beginning}; export again when they have ended"
+        "other commands are changing the keeps of {prefix}; export again when they have ended"
     )))
 }
 
 /// Counts the files of each kept (eviction-protected) version that matches `name`. Callers compare the counts before and after a scan to
 /// detect concurrent changes. Extending a version's protection does not affect the counts.
 fn kept_file_counts(ledger: &Ledger, name: &ArtifactName) -> Vec<(ItemId, usize)> {
-    let held = versions_of(ledger, name).filter(|(_, item)| item.is_held());
-    held.map(|(id, item)| (id.clone(), item.files().count())).collect()
+    let held_items = versions_of(ledger, name).filter(|(_, item)| item.is_held());
+    held_items.map(|(id, item)| (id.clone(), item.files().count())).collect()
 }
 
-/// Searches the caches for the repositories that the user's input `typed` names. Tries the exact name first. If nothing matches, tries
-/// `beginning`, the same input parsed as a prefix. Returns `(name used, all stored versions, members that did not respond)`.
+/// Searches the caches for the repositories that the user's input `input` names. Tries the exact name first. If nothing matches, tries
+/// `prefix`, the same input parsed as a prefix. Returns `(name used, all stored versions, members that did not respond)`.
 async fn scan(
     artifacts: &Artifacts,
-    typed: &str,
-    beginning: &ArtifactName,
+    input: &str,
+    prefix: &ArtifactName,
 ) -> Result<(ArtifactName, Vec<Artifact>, Vec<MissingMember>), KeepError> {
-    let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
-    let mut name = whole.unwrap_or_else(|| beginning.clone());
+    let exact_name = input.parse::<ArtifactName>().ok().filter(|_| !input.ends_with(['/', '-']));
+    let mut name = exact_name.unwrap_or_else(|| prefix.clone());
     // Search all versions of the repository, because the cached tag may point to a version other than the kept one.
     let repository = ArtifactName { version: None, ..name.clone() };
-    let (mut stored, mut missing) = artifacts.find(&repository).await?;
-    if stored.is_empty() && beginning.is_beginning && !name.is_beginning {
-        name.clone_from(beginning);
-        (stored, missing) = artifacts.find(&name).await?;
+    let (mut stored_artifacts, mut missing_members) = artifacts.find(&repository).await?;
+    if stored_artifacts.is_empty() && prefix.is_beginning && !name.is_beginning {
+        name.clone_from(prefix);
+        (stored_artifacts, missing_members) = artifacts.find(&name).await?;
     }
-    Ok((name, stored, missing))
+    Ok((name, stored_artifacts, missing_members))
 }
 
-/// Selects the versions that match `name` and are kept (protected from eviction). Each result lists only its kept files. `stored` must
+/// Selects the versions that match `name` and are kept (protected from eviction). Each result lists only its kept files. `stored_artifacts` must
 /// contain all versions of the matching repositories.
 pub(super) fn select_from_stored(
     ledger: &Ledger,
     name: &ArtifactName,
-    stored: &[Artifact],
+    stored_artifacts: &[Artifact],
 ) -> KeptSelection {
     let mut selection = KeptSelection::default();
-    // `stored` lists an image once per tag. Merge those entries, so that the image is exported once with all its tags.
-    let mut kept = BTreeMap::<ItemId, Artifact>::new();
-    for artifact in stored {
+    // `stored_artifacts` lists an image once per tag. Merge those entries, so that the image is exported once with all its tags.
+    let mut kept_artifacts = BTreeMap::<ItemId, Artifact>::new();
+    for artifact in stored_artifacts {
         let id = item_of(artifact);
         let is_held = ledger.item(&id).is_some_and(Item::is_held);
         if is_held || artifact.files.iter().any(|file| file.is_kept) {
-            kept.entry(id)
+            kept_artifacts
+                .entry(id)
                 .and_modify(|first| first.pointers.extend_from_slice(&artifact.pointers))
                 .or_insert_with(|| artifact.clone());
         } else if artifact.is_own_model() && artifact.is_default() {
@@ -95,20 +96,24 @@ pub(super) fn select_from_stored(
     }
     for (id, item) in versions_of(ledger, name) {
         let ItemId::Version(repository, version) = id else { continue };
-        if !item.is_held() || kept.contains_key(id) {
+        if !item.is_held() || kept_artifacts.contains_key(id) {
             continue;
         }
-        if let Some(platform) = platform_of_index(stored, repository, version, item) {
-            kept.insert(id.clone(), platform);
-        } else if name.version.as_deref().is_none_or(|named| *named == **version) {
-            selection.absent.push(id.to_string());
+        if let Some(platform) = platform_of_index(stored_artifacts, repository, version, item) {
+            kept_artifacts.insert(id.clone(), platform);
+        } else if name
+            .version
+            .as_deref()
+            .is_none_or(|requested_version| *requested_version == **version)
+        {
+            selection.absent_names.push(id.to_string());
         }
     }
-    for (id, mut artifact) in kept {
+    for (id, mut artifact) in kept_artifacts {
         narrow_files(&mut artifact, ledger.item(&id));
         narrow_tags(&mut artifact, ledger);
         if artifact.has_version(name.version.as_deref()) {
-            selection.found.push(artifact);
+            selection.artifacts.push(artifact);
         }
     }
     selection
@@ -116,25 +121,25 @@ pub(super) fn select_from_stored(
 
 /// Returns a warning that names the kept content which bundles do not support, or `None` if there is no such content.
 pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
-    let can_travel = |name: &str| {
+    let is_exportable = |name: &str| {
         name.parse::<ArtifactName>()
             .is_ok_and(|name| RecordKind::of(name.kind.about().name).is_some())
     };
-    let held = ledger.paths().filter(|(_, item)| item.is_held());
-    let mut names = held.map(|(id, _)| id.to_string()).filter(|name| !can_travel(name));
-    let first = names.next()?;
-    let others = match names.count() {
+    let held_paths = ledger.paths().filter(|(_, item)| item.is_held());
+    let mut names = held_paths.map(|(id, _)| id.to_string()).filter(|name| !is_exportable(name));
+    let first_name = names.next()?;
+    let suffix = match names.count() {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
     Some(format!(
-        "left out the keep {first}{others}, because only models, images, and Python and npm packages can be exported"
+        "left out the keep {first_name}{suffix}, because only models, images, and Python and npm packages can be exported"
     ))
 }
 
 /// Records in each artifact which lock files protect it from eviction. A lock file is identified by its digest.
-pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
-    for artifact in sources {
+pub(super) fn add_locks(ledger: &Ledger, artifacts: &mut [Artifact]) {
+    for artifact in artifacts {
         for hold in ledger.item(&item_of(artifact)).into_iter().flat_map(Item::holds) {
             if let Owner::Lock(lock) = &hold.owner {
                 artifact.locks.insert(lock.to_string());
@@ -144,14 +149,14 @@ pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
 }
 
 /// Builds an artifact for one platform of a multi-platform image. `digest` identifies the platform's manifest. A single platform can be
-/// kept (protected from eviction), but `stored` lists only the whole image. Returns `None` if no image in `stored` includes the manifest.
+/// kept (protected from eviction), but `stored_artifacts` lists only the whole image. Returns `None` if no image in `stored_artifacts` includes the manifest.
 fn platform_of_index(
-    stored: &[Artifact],
+    stored_artifacts: &[Artifact],
     repository: &RepositoryId,
     digest: &str,
     item: &Item,
 ) -> Option<Artifact> {
-    let index = stored.iter().find(|artifact| {
+    let index = stored_artifacts.iter().find(|artifact| {
         artifact.documents.iter().any(|document| document.path.ends_with(digest))
             && repository_of(artifact) == *repository
     })?;
@@ -184,16 +189,16 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
             names.any(|name| references.contains(name.as_str()))
         });
     }
-    let attached: BTreeSet<_> =
+    let attachment_files: BTreeSet<_> =
         artifact.attachments.iter().flat_map(|attachment| &attachment.files).collect();
     let files = std::mem::take(&mut artifact.files).into_iter();
-    let (kept, others): (Vec<_>, Vec<_>) =
-        files.partition(|file| file.is_kept || attached.contains(&file.name));
-    artifact.files = kept;
+    let (kept_files, other_files): (Vec<_>, Vec<_>) =
+        files.partition(|file| file.is_kept || attachment_files.contains(&file.name));
+    artifact.files = kept_files;
     // Retain missing layers, so that the image does not look complete. Skip this for a multi-platform image, where they may belong to
     // another platform that a client has only begun to pull.
     if artifact.name.kind.has_blobs() && artifact.platforms.len() <= 1 {
-        artifact.files.extend(others.into_iter().filter(|file| file.missing.is_some()));
+        artifact.files.extend(other_files.into_iter().filter(|file| file.missing.is_some()));
     }
 }
 

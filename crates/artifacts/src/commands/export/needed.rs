@@ -19,23 +19,27 @@ pub(super) async fn follow_dependencies(
     artifacts: &Artifacts,
     reader: &ArtifactReader,
     request: &ExportRequest,
-    choice: &mut ExportChoice,
+    selection: &mut ExportChoice,
 ) -> Result<Vec<String>, KeepError> {
     let mut warnings = Vec::new();
-    let mut asked = BTreeSet::new();
-    let mut at = 0;
-    while let Some(model) = choice.sources.get(at) {
-        at += 1;
-        let needs = read_dependencies(reader, model, &mut warnings).await;
-        for need in needs {
-            let advice = match &need.name {
-                Some(name) if is_included(choice, name) || !asked.insert(name.to_string()) => None,
-                Some(name) if asked.len() <= MAX_DEPENDENCIES => {
-                    add_dependency(artifacts, request, choice, &need, name).await?
+    let mut seen_names = BTreeSet::new();
+    let mut index = 0;
+    while let Some(model) = selection.artifacts.get(index) {
+        index += 1;
+        let dependencies = read_dependencies(reader, model, &mut warnings).await;
+        for dependency in dependencies {
+            let advice = match &dependency.name {
+                Some(name)
+                    if is_included(selection, name) || !seen_names.insert(name.to_string()) =>
+                {
+                    None
+                }
+                Some(name) if seen_names.len() <= MAX_DEPENDENCIES => {
+                    add_dependency(artifacts, request, selection, &dependency, name).await?
                 }
                 _ => Some("name it too".to_owned()),
             };
-            warnings.extend(advice.map(|advice| need.warning(&advice)));
+            warnings.extend(advice.map(|advice| dependency.warning(&advice)));
         }
     }
     Ok(warnings)
@@ -46,11 +50,11 @@ async fn read_dependencies(
     model: &Artifact,
     warnings: &mut Vec<String>,
 ) -> Vec<ModelDependency> {
-    let mut needs = ModelNeeds::new(&model.name);
+    let mut dependencies = ModelNeeds::new(&model.name);
     for file in &model.files {
         if file.missing.is_none() && is_configuration(&model.name, &file.name) {
             match reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await {
-                Ok(bytes) => needs.read(&file.name, &bytes),
+                Ok(bytes) => dependencies.read(&file.name, &bytes),
                 Err(error) => {
                     tracing::debug!(%error, "a configuration cannot be read");
                     warnings.push(unreadable_warning(&model.name, &file.name));
@@ -58,7 +62,7 @@ async fn read_dependencies(
             }
         }
     }
-    needs.finish()
+    dependencies.finish()
 }
 
 /// Adds the dependency `name` to the export if the request has `with_needed`. Returns advice for the operator if the dependency is left
@@ -66,19 +70,19 @@ async fn read_dependencies(
 async fn add_dependency(
     artifacts: &Artifacts,
     request: &ExportRequest,
-    choice: &mut ExportChoice,
-    need: &ModelDependency,
+    selection: &mut ExportChoice,
+    dependency: &ModelDependency,
     name: &ArtifactName,
 ) -> Result<Option<String>, KeepError> {
-    let alone = ExportRequest {
+    let dependency_request = ExportRequest {
         names: vec![name.to_string()],
         partial: request.partial,
         kept: request.kept,
         ..ExportRequest::default()
     };
     let is_required = request.with_needed && !request.partial;
-    let mut found = match choose(artifacts, &alone).await {
-        Ok(found) => found,
+    let mut additions = match choose(artifacts, &dependency_request).await {
+        Ok(additions) => additions,
         Err(KeepError::NotFound(_) | KeepError::Conflict(_)) => {
             let advice = if request.kept {
                 "the node does not keep all of it, so warm or import it with --keep"
@@ -86,7 +90,7 @@ async fn add_dependency(
                 "the node lacks all or some of it, so warm or import it, and then export with --with-needed"
             };
             return if is_required {
-                Err(KeepError::Conflict(need.warning(advice)))
+                Err(KeepError::Conflict(dependency.warning(advice)))
             } else {
                 Ok(Some(advice.to_owned()))
             };
@@ -94,24 +98,24 @@ async fn add_dependency(
         Err(error) if is_required => return Err(error),
         Err(error) => return Ok(Some(error.to_string())),
     };
-    found.sources.retain(|artifact| !is_included(choice, &artifact.versioned_name()));
+    additions.artifacts.retain(|artifact| !is_included(selection, &artifact.versioned_name()));
     if !request.with_needed {
-        let has_travelled = |artifact: &Artifact| {
+        let was_exported = |artifact: &Artifact| {
             let name = artifact.versioned_name().to_string();
             request.since.iter().any(|file| file.artifact.eq_ignore_ascii_case(&name))
         };
-        let stays = !found.sources.iter().all(has_travelled);
-        return Ok(stays.then(|| "name it too, or add --with-needed".to_owned()));
+        let is_omitted = !additions.artifacts.iter().all(was_exported);
+        return Ok(is_omitted.then(|| "name it too, or add --with-needed".to_owned()));
     }
-    choice.sources.extend(found.sources);
-    choice.left_out.extend(found.left_out);
-    choice.missing_members.extend(found.missing_members);
-    check_size(&choice.sources).map(|()| None)
+    selection.artifacts.extend(additions.artifacts);
+    selection.omitted_names.extend(additions.omitted_names);
+    selection.missing_members.extend(additions.missing_members);
+    check_size(&selection.artifacts).map(|()| None)
 }
 
 /// Whether the export already includes an artifact that matches `name`.
-fn is_included(choice: &ExportChoice, name: &ArtifactName) -> bool {
-    choice.sources.iter().any(|artifact| {
+fn is_included(selection: &ExportChoice, name: &ArtifactName) -> bool {
+    selection.artifacts.iter().any(|artifact| {
         let is_fallback =
             name.version.as_ref().is_some_and(|tag| artifact.fallback_for.contains(tag));
         artifact.name.kind == name.kind

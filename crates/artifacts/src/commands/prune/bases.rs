@@ -66,29 +66,33 @@ fn as_adapter(mut model: Artifact) -> Option<Artifact> {
 }
 
 async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<ArtifactName>> {
-    let mut needs = ModelNeeds::new(&model.name);
+    let mut dependencies = ModelNeeds::new(&model.name);
     for file in &model.files {
         let bytes = reader
             .read_file(model, file, MAX_CONFIGURATION_BYTES)
             .await
             .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
             .ok()?;
-        needs.read(&file.name, &bytes);
+        dependencies.read(&file.name, &bytes);
     }
-    Some(needs.finish().into_iter().filter_map(|need| need.name).collect())
+    Some(dependencies.finish().into_iter().filter_map(|dependency| dependency.name).collect())
 }
 
-/// Returns the models in `going` (those about to be pruned) that a remaining adapter needs as its base.
-pub(super) fn find_needed_bases(going: &[Artifact], adapters: &[AdapterVersion]) -> NeededBases {
-    let ids: BTreeSet<_> = going.iter().map(Artifact::item_id).collect();
-    let staying: Vec<_> = adapters.iter().filter(|adapter| !ids.contains(&adapter.id)).collect();
-    let needed = going.iter().filter_map(|model| {
-        let cause = staying
+/// Returns the models in `pruned_models` (those about to be pruned) that a remaining adapter needs as its base.
+pub(super) fn find_needed_bases(
+    pruned_models: &[Artifact],
+    adapters: &[AdapterVersion],
+) -> NeededBases {
+    let pruned_ids: BTreeSet<_> = pruned_models.iter().map(Artifact::item_id).collect();
+    let remaining_adapters: Vec<_> =
+        adapters.iter().filter(|adapter| !pruned_ids.contains(&adapter.id)).collect();
+    let needed_bases = pruned_models.iter().filter_map(|model| {
+        let cause = remaining_adapters
             .iter()
             .find_map(|adapter| Some((adapter.reason_for(model)?, adapter.name.to_string())))?;
         Some((model.item_id()?, cause))
     });
-    needed.collect()
+    needed_bases.collect()
 }
 
 impl AdapterVersion {

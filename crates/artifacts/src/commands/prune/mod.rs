@@ -79,8 +79,8 @@ impl Artifacts {
             ledger.wait_for_catch_up().await;
             let as_of = ledger.read().position().clone();
             let mut names = Vec::new();
-            for typed in &request.names {
-                names.push(self.name_to_prune(typed).await?);
+            for input in &request.names {
+                names.push(self.name_to_prune(input).await?);
             }
             if names.is_empty() {
                 names.extend(self.keeps.routes().kinds().into_iter().map(ArtifactName::all));
@@ -102,24 +102,25 @@ impl Artifacts {
     }
 
     /// Parses a name argument of `prune`. The text is treated as a prefix only if no repository has exactly that name.
-    async fn name_to_prune(&self, typed: &str) -> Result<ArtifactName, KeepError> {
-        let beginning = self.required_name(typed, true)?;
-        if beginning.version.is_some() {
+    async fn name_to_prune(&self, input: &str) -> Result<ArtifactName, KeepError> {
+        let prefix = self.required_name(input, true)?;
+        if prefix.version.is_some() {
             return Err(KeepError::Invalid(format!(
-                "{beginning} is one version; give prune the name without it, or remove that version with rm"
+                "{prefix} is one version; give prune the name without it, or remove that version with rm"
             )));
         }
-        if beginning.repository.is_empty() {
-            return Ok(beginning);
+        if prefix.repository.is_empty() {
+            return Ok(prefix);
         }
-        let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
-        for name in whole.into_iter().chain([beginning.clone()]) {
-            let (found, missing) = self.find(&name).await?;
-            if !found.is_empty() || !missing.is_empty() {
+        let exact_name =
+            input.parse::<ArtifactName>().ok().filter(|_| !input.ends_with(['/', '-']));
+        for name in exact_name.into_iter().chain([prefix.clone()]) {
+            let (matches, missing_members) = self.find(&name).await?;
+            if !matches.is_empty() || !missing_members.is_empty() {
                 return Ok(name);
             }
         }
-        Err(KeepError::NotFound(no_match_text(&beginning)))
+        Err(KeepError::NotFound(no_match_text(&prefix)))
     }
 
     async fn prune_once(
@@ -131,17 +132,17 @@ impl Artifacts {
         let planning = self.with_inventory(move |inventory| {
             // A member may stop responding midway, after decisions that assumed all members were reachable. Plan again if a member is
             // missing at the end.
-            let planned = planner.plan(inventory)?;
-            if inventory.lacks_member() { planner.plan(inventory) } else { Ok(planned) }
+            let first_plan = planner.plan(inventory)?;
+            if inventory.lacks_member() { planner.plan(inventory) } else { Ok(first_plan) }
         });
         let ((mut plan, versions), missing_members) = planning.await?;
         let ledger = &pruning.ledger;
         let items: Vec<_> = plan.artifacts.iter().filter_map(Artifact::item_id).collect();
         let freed_bytes = freed_bytes(&ledger.read(), &plan, &items);
-        let removed = pruning.request.remove;
-        if removed && !items.is_empty() {
+        let should_remove = pruning.request.remove;
+        if should_remove && !items.is_empty() {
             // Defer freeing the blobs while a member is unreachable, because that member may store other URLs that refer to them.
-            let unnamed_blobs = if missing_members.is_empty() {
+            let deferred_blobs = if missing_members.is_empty() {
                 BTreeSet::new()
             } else {
                 std::mem::take(&mut plan.blobs)
@@ -149,75 +150,81 @@ impl Artifacts {
             let as_of = pruning.as_of.clone();
             let removal = Removal { items, as_of, is_pruning: true, ..Removal::default() };
             let mut removal = with_discards(removal, &ledger.read(), &plan);
-            let absent: Vec<_> = missing_members.iter().map(|member| member.id).collect();
-            for (name, references) in plan.pruned_references.iter().filter(|_| !absent.is_empty()) {
-                removal.discards.push(self.named_discard(name, references, absent.clone()));
+            let missing_ids: Vec<_> = missing_members.iter().map(|member| member.id).collect();
+            for (name, references) in
+                plan.pruned_references.iter().filter(|_| !missing_ids.is_empty())
+            {
+                removal.discards.push(self.named_discard(name, references, missing_ids.clone()));
             }
             let stamp = requester.stamp(now_ms()).with_note(note_of(None, &plan));
             ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
-            ledger.copy.unnamed_blobs.add(unnamed_blobs);
+            ledger.copy.unnamed_blobs.add(deferred_blobs);
         }
-        Ok(PruneReport { versions, freed_bytes, removed, missing_members })
+        Ok(PruneReport { versions, freed_bytes, removed: should_remove, missing_members })
     }
 }
 
 impl Pruning {
     fn plan(&self, inventory: Inventory<'_>) -> Result<PrunePlan, InventoryError> {
-        let (hubs, others): (Vec<_>, Vec<_>) =
+        let (hub_kinds, other_kinds): (Vec<_>, Vec<_>) =
             inventory.kinds().into_iter().partition(|kind| kind.is_hub());
-        let mut needed = NeededBases::new();
+        let mut needed_bases = NeededBases::new();
         // Repeat until no new base model is found, because a retained base may itself be an adapter that needs a base. The loop ends
         // because the retained set only grows.
         loop {
-            let (plan, rows) = self.add_kinds(PrunePlan::default(), inventory, &hubs, &needed)?;
-            let known = needed.len();
-            needed.extend(find_needed_bases(&plan.artifacts, &self.adapters));
-            if needed.len() == known {
-                return self.add_kinds((plan, rows), inventory, &others, &needed);
+            let (plan, rows) =
+                self.add_kinds(PrunePlan::default(), inventory, &hub_kinds, &needed_bases)?;
+            let previous_count = needed_bases.len();
+            needed_bases.extend(find_needed_bases(&plan.artifacts, &self.adapters));
+            if needed_bases.len() == previous_count {
+                return self.add_kinds((plan, rows), inventory, &other_kinds, &needed_bases);
             }
         }
     }
 
     fn add_kinds(
         &self,
-        earlier: PrunePlan,
+        partial_plan: PrunePlan,
         inventory: Inventory<'_>,
         kinds: &[&'static dyn Preset],
-        needed: &NeededBases,
+        needed_bases: &NeededBases,
     ) -> Result<PrunePlan, InventoryError> {
-        let (mut plan, mut rows) = earlier;
+        let (mut plan, mut rows) = partial_plan;
         for &kind in kinds {
             let names: Vec<_> =
                 self.names.iter().filter(|name| name.kind == kind).cloned().collect();
             if names.is_empty() {
                 continue;
             }
-            let recent_ms = now_ms().saturating_sub(self.request.unused_for_ms.unwrap_or_default());
+            let recent_since_ms =
+                now_ms().saturating_sub(self.request.unused_for_ms.unwrap_or_default());
             let (last_pulls, coverages) = inventory.last_pulls(kind)?;
-            let cutoff_ms = self.request.unused_for_ms.map(|length_ms| {
+            let cutoff_ms = self.request.unused_for_ms.map(|unused_for_ms| {
                 if inventory.lacks_member() {
                     return Err(PruneReason::MemberAway);
                 }
-                let cutoff = |coverage: &PullCoverage| coverage.cutoff_ms(length_ms, &self.members);
+                let cutoff =
+                    |coverage: &PullCoverage| coverage.cutoff_ms(unused_for_ms, &self.members);
                 // Take the earliest cutoff. `None` sorts first, so the cutoff is unknown if any member cannot determine it.
                 coverages.iter().map(cutoff).min().flatten().ok_or(PruneReason::UnknownPulls)
             });
-            let rules = PruneRules { keep_last: self.request.keep_last, cutoff_ms, recent_ms };
+            let rules =
+                PruneRules { keep_last: self.request.keep_last, cutoff_ms, recent_since_ms };
             let survey = PruneSurvey {
                 inventory,
                 ledger: &self.ledger,
                 as_of: &self.as_of,
-                needed,
+                needed_bases,
                 last_pulls,
                 rules,
             };
             plan = inventory.plan_pruning(plan, &names, |artifacts| {
-                let mut going = HashSet::new();
+                let mut pruned_revisions = HashSet::new();
                 for (revision, row) in survey.judge(artifacts) {
-                    going.extend(row.remove.then_some(revision));
+                    pruned_revisions.extend(row.remove.then_some(revision));
                     rows.push(row);
                 }
-                going
+                pruned_revisions
             })?;
         }
         Ok((plan, rows))
@@ -226,10 +233,10 @@ impl Pruning {
 
 fn freed_bytes(ledger: &Ledger, plan: &RemovalPlan, items: &[ItemId]) -> u64 {
     let files = plan.artifacts.iter().flat_map(|artifact| &artifact.files);
-    let stored = files.filter(|file| file.stored_bytes > 0);
-    let mut bodies: HashMap<_, _> =
-        stored.filter_map(|file| Some((file.stem()?, file.stored_bytes))).collect();
+    let stored_files = files.filter(|file| file.stored_bytes > 0);
+    let mut body_sizes: HashMap<_, _> =
+        stored_files.filter_map(|file| Some((file.stem()?, file.stored_bytes))).collect();
     let is_unused = ledger.unused_without(items);
-    bodies.retain(|stem, _| !plan.spared_stems.contains(*stem) && is_unused(stem));
-    bodies.into_values().fold(0, u64::saturating_add)
+    body_sizes.retain(|stem, _| !plan.spared_stems.contains(*stem) && is_unused(stem));
+    body_sizes.into_values().fold(0, u64::saturating_add)
 }

@@ -8,7 +8,7 @@ pub(super) struct PruneRules {
     /// age rule. If usage is unknown, `Err` gives the reason.
     pub(super) cutoff_ms: Option<Result<u64, PruneReason>>,
     /// The start of the recent-use period, `now - unused_for_ms`. A version added or pulled at or after this time is retained.
-    pub(super) recent_ms: u64,
+    pub(super) recent_since_ms: u64,
 }
 
 /// How a version came to be stored, from lowest to highest priority. Under the `keep_last` rule, a version can be displaced only by newer
@@ -25,56 +25,61 @@ pub(super) enum VersionFirmness {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionFacts {
     /// A reason to retain the version regardless of the rules, such as a tag that points to it.
-    pub(super) obstacle: Option<PruneReason>,
+    pub(super) retain_reason: Option<PruneReason>,
     /// Set if removal is unsafe because information is missing, for example when a member is unreachable. The version is then retained.
     /// This reason is reported only if there is no other reason to retain it.
-    pub(super) doubt: Option<PruneReason>,
-    pub(super) firmness: VersionFirmness,
+    pub(super) uncertainty: Option<PruneReason>,
+    pub(super) priority: VersionFirmness,
     pub(super) is_complete: bool,
     pub(super) is_own_model: bool,
     pub(super) is_highest: bool,
     /// The sequence number of the ledger change that added the version or last moved a tag to it.
-    pub(super) number: u64,
+    pub(super) change_number: u64,
     /// When the version was added to the ledger or last received a tag, in milliseconds since the Unix epoch. Falls back to the time when
     /// its first response was cached.
     pub(super) time_ms: Option<u64>,
     /// A tie-breaker that orders versions which were added at the same time.
-    pub(super) place: usize,
+    pub(super) tie_breaker: usize,
     pub(super) last_pulled_ms: Option<u64>,
 }
 
 impl VersionFacts {
     /// Returns a key that sorts versions from oldest to newest. If all compared versions are imported or kept, the key is the ledger
-    /// sequence number. Other versions may lack that number, so the key is then the wall-clock time. `least`, the lowest
+    /// sequence number. Other versions may lack that number, so the key is then the wall-clock time. `min_priority`, the lowest
     /// [`VersionFirmness`] among the compared versions, selects the case.
-    fn age_key(&self, least: VersionFirmness) -> (u64, usize) {
-        let is_in_ledger = least >= VersionFirmness::Imported;
-        (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)
+    fn age_key(&self, min_priority: VersionFirmness) -> (u64, usize) {
+        let is_in_ledger = min_priority >= VersionFirmness::Imported;
+        (
+            if is_in_ledger { self.change_number } else { self.time_ms.unwrap_or_default() },
+            self.tie_breaker,
+        )
     }
 }
 
 impl PruneRules {
     /// Decides for each version whether to remove or retain it, and returns the reasons in the same order.
     pub(super) fn judge(self, versions: &[VersionFacts]) -> Vec<PruneReason> {
-        let all = [
+        let priorities = [
             VersionFirmness::PartlyPulled,
             VersionFirmness::Pulled,
             VersionFirmness::Imported,
             VersionFirmness::Kept,
         ];
-        let rivals = all.map(|firmness| competing_age_keys(firmness, versions));
+        let competing_keys = priorities.map(|priority| competing_age_keys(priority, versions));
         let judge_one = |version: &VersionFacts| {
             version
-                .obstacle
-                .or_else(|| self.spared_by_count(version, &rivals[version.firmness as usize]))
+                .retain_reason
+                .or_else(|| {
+                    self.spared_by_count(version, &competing_keys[version.priority as usize])
+                })
                 .or_else(|| self.spared_by_time(version))
-                .or(version.doubt)
+                .or(version.uncertainty)
                 .unwrap_or(PruneReason::Old)
         };
         let mut reasons: Vec<_> = versions.iter().map(judge_one).collect();
-        let own_models = || (0..versions.len()).filter(|at| versions[*at].is_own_model);
-        if own_models().all(|at| reasons[at] == PruneReason::Old)
-            && let Some(newest) = own_models().max_by_key(|at| versions[*at].number)
+        let own_models = || (0..versions.len()).filter(|index| versions[*index].is_own_model);
+        if own_models().all(|index| reasons[index] == PruneReason::Old)
+            && let Some(newest) = own_models().max_by_key(|index| versions[*index].change_number)
         {
             reasons[newest] = PruneReason::LastOwn;
         }
@@ -84,12 +89,13 @@ impl PruneRules {
     fn spared_by_count(
         self,
         version: &VersionFacts,
-        rivals: &[(u64, usize)],
+        competing_keys: &[(u64, usize)],
     ) -> Option<PruneReason> {
-        let count = self.keep_last.filter(|count| *count > 0)?;
-        let order = version.age_key(version.firmness);
-        let newer = rivals.len() - rivals.partition_point(|rival| *rival <= order);
-        if newer < count {
+        let keep_last = self.keep_last.filter(|keep_last| *keep_last > 0)?;
+        let age_key = version.age_key(version.priority);
+        let newer_count =
+            competing_keys.len() - competing_keys.partition_point(|key| *key <= age_key);
+        if newer_count < keep_last {
             return Some(PruneReason::Newest);
         }
         version.is_highest.then_some(PruneReason::Highest)
@@ -97,8 +103,8 @@ impl PruneRules {
 
     fn spared_by_time(self, version: &VersionFacts) -> Option<PruneReason> {
         match self.cutoff_ms? {
-            _ if version.last_pulled_ms >= Some(self.recent_ms) => Some(PruneReason::Pulled),
-            _ if version.time_ms >= Some(self.recent_ms) => Some(PruneReason::Arrived),
+            _ if version.last_pulled_ms >= Some(self.recent_since_ms) => Some(PruneReason::Pulled),
+            _ if version.time_ms >= Some(self.recent_since_ms) => Some(PruneReason::Arrived),
             Err(reason) => Some(reason),
             Ok(cutoff_ms) => {
                 let is_old = version.time_ms.is_some()
@@ -109,16 +115,16 @@ impl PruneRules {
     }
 }
 
-/// Returns the sorted age keys of the versions that count towards `keep_last` when a version of priority `firmness` is judged. Only
-/// versions of the same or a higher priority count. Incomplete versions count only if `firmness` is `PartlyPulled`.
-fn competing_age_keys(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
-    let rivals = versions.iter().filter(|version| {
-        version.firmness >= firmness
-            && (version.is_complete || firmness == VersionFirmness::PartlyPulled)
+/// Returns the sorted age keys of the versions that count towards `keep_last` when a version of priority `priority` is judged. Only
+/// versions of the same or a higher priority count. Incomplete versions count only if `priority` is `PartlyPulled`.
+fn competing_age_keys(priority: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
+    let competitors = versions.iter().filter(|version| {
+        version.priority >= priority
+            && (version.is_complete || priority == VersionFirmness::PartlyPulled)
     });
-    let mut orders: Vec<_> = rivals.map(|version| version.age_key(firmness)).collect();
-    orders.sort_unstable();
-    orders
+    let mut age_keys: Vec<_> = competitors.map(|version| version.age_key(priority)).collect();
+    age_keys.sort_unstable();
+    age_keys
 }
 
 #[cfg(test)]
@@ -130,15 +136,15 @@ mod tests {
 
     fn kept(number: u64) -> VersionFacts {
         VersionFacts {
-            obstacle: None,
-            doubt: None,
-            firmness: VersionFirmness::Kept,
+            retain_reason: None,
+            uncertainty: None,
+            priority: VersionFirmness::Kept,
             is_complete: true,
             is_own_model: false,
             is_highest: false,
-            number,
+            change_number: number,
             time_ms: Some(number * 10),
-            place: 0,
+            tie_breaker: 0,
             last_pulled_ms: None,
         }
     }
@@ -146,21 +152,23 @@ mod tests {
     #[test]
     fn a_version_goes_only_if_nothing_spares_it() {
         type Edit = fn(&mut [VersionFacts; 3]);
-        let last = |count| PruneRules { keep_last: Some(count), cutoff_ms: None, recent_ms: 0 };
-        let since = |cutoff| PruneRules { keep_last: None, cutoff_ms: Some(cutoff), recent_ms: 25 };
-        let both = PruneRules { keep_last: Some(1), cutoff_ms: Some(Ok(15)), recent_ms: 15 };
+        let last =
+            |count| PruneRules { keep_last: Some(count), cutoff_ms: None, recent_since_ms: 0 };
+        let since =
+            |cutoff| PruneRules { keep_last: None, cutoff_ms: Some(cutoff), recent_since_ms: 25 };
+        let both = PruneRules { keep_last: Some(1), cutoff_ms: Some(Ok(15)), recent_since_ms: 15 };
         let table: &[(PruneRules, Edit, [PruneReason; 3])] = &[
             (last(2), |_| {}, [Old, Newest, Newest]),
             (last(9), |_| {}, [Newest; 3]),
-            (last(0), |all| all[0].obstacle = Some(Lock), [Lock, Old, Old]),
+            (last(0), |all| all[0].retain_reason = Some(Lock), [Lock, Old, Old]),
             (last(0), |all| all[1].is_own_model = true, [Old, LastOwn, Old]),
             (last(1), |all| all[0].is_highest = true, [Highest, Old, Newest]),
-            (last(1), |all| all[0].doubt = Some(MemberAway), [MemberAway, Old, Newest]),
+            (last(1), |all| all[0].uncertainty = Some(MemberAway), [MemberAway, Old, Newest]),
             (last(1), |all| all[0].time_ms = Some(99), [Old, Old, Newest]),
-            (last(1), |all| all[1].number = 3, [Old, Newest, Newest]),
+            (last(1), |all| all[1].change_number = 3, [Old, Newest, Newest]),
             (last(1), |all| all[2].is_complete = false, [Old, Newest, Newest]),
-            (last(1), |all| all[2].firmness = VersionFirmness::Pulled, [Old, Newest, Newest]),
-            (last(1), |all| all[1].firmness = VersionFirmness::Pulled, [Old, Old, Newest]),
+            (last(1), |all| all[2].priority = VersionFirmness::Pulled, [Old, Newest, Newest]),
+            (last(1), |all| all[1].priority = VersionFirmness::Pulled, [Old, Old, Newest]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(25), [Pulled, Old, Arrived]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(24), [Old, Old, Arrived]),
             (since(Ok(25)), |all| all[0].time_ms = None, [UnknownPulls, Old, Arrived]),

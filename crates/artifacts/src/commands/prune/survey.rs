@@ -21,7 +21,7 @@ pub(super) struct PruneSurvey<'a> {
     pub(super) ledger: &'a SiteLedger,
     /// The position of the ledger when the command began.
     pub(super) as_of: &'a Position,
-    pub(super) needed: &'a NeededBases,
+    pub(super) needed_bases: &'a NeededBases,
     pub(super) last_pulls: LastPulls,
     pub(super) rules: PruneRules,
 }
@@ -40,8 +40,8 @@ impl PruneSurvey<'_> {
     pub(super) fn judge(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
         let mut tags = TagsByVersion::new();
         for artifact in artifacts {
-            let leading = artifact.pointers.iter().chain(&artifact.fallback_for).cloned();
-            tags.entry(revision_of(artifact).to_owned()).or_default().extend(leading);
+            let version_tags = artifact.pointers.iter().chain(&artifact.fallback_for).cloned();
+            tags.entry(revision_of(artifact).to_owned()).or_default().extend(version_tags);
         }
         let versions = distinct_versions(artifacts);
         let rows = self.judge_with(&versions, tags.clone(), None);
@@ -49,8 +49,8 @@ impl PruneSurvey<'_> {
         if !artifacts.iter().any(is_npm) || !rows.iter().any(|(_, row)| row.remove) {
             return rows;
         }
-        let is_read = self.add_page_tags(artifacts, &mut tags);
-        self.judge_with(&versions, tags, (!is_read).then_some(PruneReason::UnknownTags))
+        let are_tags_known = self.add_page_tags(artifacts, &mut tags);
+        self.judge_with(&versions, tags, (!are_tags_known).then_some(PruneReason::UnknownTags))
     }
 
     /// Adds the `dist-tags` from an npm package's stored metadata pages to `tags`. Returns `true` if any tags were found, or if every page
@@ -59,48 +59,50 @@ impl PruneSurvey<'_> {
         let pages = artifacts.iter().flat_map(|artifact| &artifact.documents);
         let keys: BTreeSet<_> = pages.map(|page| &page.key).collect();
         let mut has_failed = false;
-        let mut has_found = false;
+        let mut has_tags = false;
         for key in keys {
             let text = self.inventory.document(key).ok().flatten();
             let page = text.and_then(|text| serde_json::from_str::<NpmTags>(&text).ok());
             has_failed |= page.is_none();
             for (tag, version) in page.into_iter().flat_map(|page| page.tags) {
-                has_found = true;
+                has_tags = true;
                 tags.entry(version).or_default().insert(tag);
             }
         }
-        has_found || !has_failed
+        has_tags || !has_failed
     }
 
     fn judge_with(
         &self,
         versions: &[(ItemId, &Artifact)],
         mut tags: TagsByVersion,
-        doubt: Option<PruneReason>,
+        uncertainty: Option<PruneReason>,
     ) -> Vec<(String, PruneRow)> {
-        let Some((ItemId::Version(repository, _), first)) = versions.first() else {
+        let Some((ItemId::Version(repository, _), first_artifact)) = versions.first() else {
             return Vec::new();
         };
         let ledger = self.ledger.read();
-        add_ledger_tags(&ledger, repository, is_npm(first), &mut tags);
+        add_ledger_tags(&ledger, repository, is_npm(first_artifact), &mut tags);
         let recency = ledger.recency(repository);
-        let mut all = Vec::new();
-        for (place, (id, artifact)) in versions.iter().enumerate() {
+        let mut all_facts = Vec::new();
+        for (index, (id, artifact)) in versions.iter().enumerate() {
             let mut facts = self.facts_of(&ledger, id, artifact, recency.get(id).copied());
-            if tags.get(revision_of(artifact)).is_some_and(|leading| !leading.is_empty()) {
-                facts.obstacle = Some(PruneReason::Tag);
+            if tags.get(revision_of(artifact)).is_some_and(|version_tags| !version_tags.is_empty())
+            {
+                facts.retain_reason = Some(PruneReason::Tag);
             }
             if is_package(artifact) {
-                facts.place = place;
-                facts.is_highest = place + 1 == versions.len();
+                facts.tie_breaker = index;
+                facts.is_highest = index + 1 == versions.len();
             }
-            facts.obstacle = facts.obstacle.or(self.needed.get(id).map(|(reason, _)| *reason));
-            facts.doubt = facts.doubt.or(doubt);
-            all.push(facts);
+            facts.retain_reason =
+                facts.retain_reason.or(self.needed_bases.get(id).map(|(reason, _)| *reason));
+            facts.uncertainty = facts.uncertainty.or(uncertainty);
+            all_facts.push(facts);
         }
         let mut rows = Vec::new();
         for (((id, artifact), facts), reason) in
-            versions.iter().zip(&all).zip(self.rules.judge(&all))
+            versions.iter().zip(&all_facts).zip(self.rules.judge(&all_facts))
         {
             let arrival = ledger.item(id).and_then(Item::arrival);
             let row = PruneRow {
@@ -108,8 +110,8 @@ impl PruneSurvey<'_> {
                 remove: reason == PruneReason::Old,
                 reason,
                 tags: tags.remove(revision_of(artifact)).into_iter().flatten().collect(),
-                needed_by: self.needed.get(id).map(|(_, adapter)| adapter.clone()),
-                kept: facts.firmness == VersionFirmness::Kept,
+                needed_by: self.needed_bases.get(id).map(|(_, adapter)| adapter.clone()),
+                kept: facts.priority == VersionFirmness::Kept,
                 bytes: artifact.stored_bytes(),
                 arrived_ms: arrival.map(|moment| moment.time_ms).or(artifact.stored_ms),
                 last_pulled_ms: facts.last_pulled_ms,
@@ -128,41 +130,42 @@ impl PruneSurvey<'_> {
         recency: Option<(Moment, usize)>,
     ) -> VersionFacts {
         let item = ledger.item(id);
-        let firmness = match item {
+        let priority = match item {
             Some(item) if item.is_held() => VersionFirmness::Kept,
             Some(item) if item.reason() == RecordReason::Imported => VersionFirmness::Imported,
             None if artifact.is_complete() => VersionFirmness::Pulled,
             _ => VersionFirmness::PartlyPulled,
         };
-        let obstacle = ledger.prune_obstacle(id, self.as_of).map(|obstacle| match obstacle {
-            PruneObstacle::Tag => PruneReason::Tag,
-            PruneObstacle::Lock => PruneReason::Lock,
-            PruneObstacle::Command => PruneReason::Command,
-        });
+        let retain_reason =
+            ledger.prune_obstacle(id, self.as_of).map(|retain_reason| match retain_reason {
+                PruneObstacle::Tag => PruneReason::Tag,
+                PruneObstacle::Lock => PruneReason::Lock,
+                PruneObstacle::Command => PruneReason::Command,
+            });
         let mut holds = item.into_iter().flat_map(Item::holds);
         let may_be_locked = is_package(artifact) && holds.any(|hold| hold.owner == Owner::Unknown);
         let is_held_as_paths =
-            firmness != VersionFirmness::Kept && artifact.files.iter().any(|file| file.is_kept);
+            priority != VersionFirmness::Kept && artifact.files.iter().any(|file| file.is_kept);
         let is_own_model = item.is_some_and(Item::is_own);
         // An unreachable member matters only for versions that were merely pulled, because their tags exist only in the caches. The tags of
         // kept and imported versions are in the ledger.
-        let doubt = if may_be_locked || is_held_as_paths {
+        let uncertainty = if may_be_locked || is_held_as_paths {
             Some(PruneReason::UnknownHold)
         } else {
-            (self.inventory.lacks_member() && firmness < VersionFirmness::Imported)
+            (self.inventory.lacks_member() && priority < VersionFirmness::Imported)
                 .then_some(PruneReason::MemberAway)
         };
-        let (moment, place) = recency.unwrap_or_default();
+        let (moment, tie_breaker) = recency.unwrap_or_default();
         VersionFacts {
-            obstacle,
-            doubt,
-            firmness,
+            retain_reason,
+            uncertainty,
+            priority,
             is_complete: artifact.is_complete(),
             is_own_model,
             is_highest: false,
-            number: moment.number,
+            change_number: moment.number,
             time_ms: if moment.time_ms > 0 { Some(moment.time_ms) } else { artifact.stored_ms },
-            place,
+            tie_breaker,
             last_pulled_ms: self.last_pull_of(artifact),
         }
     }
@@ -171,23 +174,26 @@ impl PruneSurvey<'_> {
     /// digest.
     fn last_pull_of(&self, artifact: &Artifact) -> Option<u64> {
         let aliases = artifact.records.iter().flat_map(|record| &record.aliases);
-        let renamed =
+        let alias_keys =
             aliases.map(|alias| (alias.to_ascii_lowercase(), revision_of(artifact).to_owned()));
         let digests = artifact.documents.iter().filter_map(|document| document.digest.as_ref());
-        let parts = digests.map(|digest| (artifact.name.repository.clone(), digest.to_string()));
-        let times = renamed.chain(parts).filter_map(|key| self.last_pulls.get(&key).copied());
-        times.chain(artifact.pulls.last_ms).max()
+        let manifest_keys =
+            digests.map(|digest| (artifact.name.repository.clone(), digest.to_string()));
+        let pull_times =
+            alias_keys.chain(manifest_keys).filter_map(|key| self.last_pulls.get(&key).copied());
+        pull_times.chain(artifact.pulls.last_ms).max()
     }
 }
 
 /// Returns the distinct versions in `artifacts`, skipping signatures and OCI referrers. Package versions are sorted in ascending order.
 fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     let attachments = artifacts.iter().flat_map(|artifact| &artifact.attachments);
-    let mut seen: HashSet<_> = attachments.map(|attachment| attachment.digest.as_str()).collect();
+    let mut seen_revisions: HashSet<_> =
+        attachments.map(|attachment| attachment.digest.as_str()).collect();
     let mut versions: Vec<(ItemId, &Artifact)> = Vec::new();
     for artifact in artifacts {
         let is_signature = artifact.pointers.iter().any(|tag| subject_of_tag(tag).is_some());
-        if !is_signature && seen.insert(revision_of(artifact)) {
+        if !is_signature && seen_revisions.insert(revision_of(artifact)) {
             versions.extend(artifact.item_id().map(|id| (id, artifact)));
         }
     }
@@ -206,20 +212,20 @@ fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     versions
 }
 
-/// Reads the repository's tags from the ledger, and lists each in `tags` under the version that it points to. If `only_rise` is true, as
+/// Reads the repository's tags from the ledger, and lists each in `tags` under the version that it points to. If `include_highest` is true, as
 /// for npm, each tag is also listed under the highest version that it has ever pointed to.
 fn add_ledger_tags(
     ledger: &Ledger,
     repository: &RepositoryId,
-    only_rise: bool,
+    include_highest: bool,
     tags: &mut TagsByVersion,
 ) {
     for tag in ledger.tags(repository) {
-        let named: Vec<_> =
+        let entries: Vec<_> =
             ledger.tag(repository, tag).filter(|entry| entry.signature.is_none()).collect();
-        let risen = named.iter().filter(|_| only_rise);
-        let highest = risen.max_by_key(|entry| semver::Version::parse(&entry.version).ok());
-        for entry in named.first().into_iter().chain(highest) {
+        let candidates = entries.iter().filter(|_| include_highest);
+        let highest = candidates.max_by_key(|entry| semver::Version::parse(&entry.version).ok());
+        for entry in entries.first().into_iter().chain(highest) {
             tags.entry(entry.version.to_string()).or_default().insert(tag.to_string());
         }
     }

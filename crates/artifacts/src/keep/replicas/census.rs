@@ -40,15 +40,15 @@ impl StemCensus {
         versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
         // A key has either one response or a set of `Vary` variants, never both. The best version of each key decides which form is
         // replicated.
-        let mut varies = BTreeMap::new();
-        let mut current = BTreeMap::new();
+        let mut has_variants = BTreeMap::new();
+        let mut current_versions = BTreeMap::new();
         for sources in versions {
             let (key, variant) = sources[0].1.name();
-            if *varies.entry(key).or_insert(variant.is_some()) == variant.is_some() {
-                current.entry((key, variant)).or_insert(sources);
+            if *has_variants.entry(key).or_insert(variant.is_some()) == variant.is_some() {
+                current_versions.entry((key, variant)).or_insert(sources);
             }
         }
-        current.into_values().collect()
+        current_versions.into_values().collect()
     }
 
     /// Whether `member` can be relied on for slice `part`: it stores the slice, protects it from eviction, and considers itself assigned to
@@ -59,10 +59,10 @@ impl StemCensus {
         sources: &ReplicaSources<'_>,
         part: u64,
     ) -> bool {
-        let place = sources[0].1.place_of(part);
+        let offset = sources[0].1.place_of(part);
         sources.iter().any(|(id, replica)| *id == member && replica.has(part))
             && self.0.get(&member).is_some_and(|holding| {
-                holding.is_kept && extent_at(&holding.duties, place) == Some(true)
+                holding.is_kept && extent_at(&holding.duties, offset) == Some(true)
             })
     }
 
@@ -75,75 +75,81 @@ impl StemCensus {
     /// that responded count towards the target.
     pub(in crate::keep) fn lacks_replicas(&self, stem: &str, placement: &Placement) -> bool {
         self.least_replicated(FileParts::default(), |id| placement.has_voter(id)).is_some_and(
-            |(replicas, place)| {
+            |(replica_count, offset)| {
                 let holders =
-                    placement.holders(stem, place).filter(|voter| self.0.contains_key(&voter.id));
-                replicas < holders.count().min(placement.copies)
+                    placement.holders(stem, offset).filter(|voter| self.0.contains_key(&voter.id));
+                replica_count < holders.count().min(placement.copies)
             },
         )
     }
 
     /// Whether removing `member` would lose data, because it has a slice that no other member protects from eviction.
     pub(super) fn depends_on(&self, member: u64) -> bool {
-        let is_safe =
+        let is_other_holder =
             |id: &u64| *id != member && self.0.get(id).is_some_and(|holding| holding.is_kept);
         self.current_versions().iter().any(|sources| {
-            let has = |part, is_asked: &dyn Fn(&u64) -> bool| {
-                sources.iter().any(|(id, replica)| is_asked(id) && replica.has(part))
+            let has_part = |part, member_filter: &dyn Fn(&u64) -> bool| {
+                sources.iter().any(|(id, replica)| member_filter(id) && replica.has(part))
             };
-            sources[0].1.parts().any(|part| has(part, &|id| *id == member) && !has(part, &is_safe))
+            sources[0].1.parts().any(|part| {
+                has_part(part, &|id| *id == member) && !has_part(part, &is_other_holder)
+            })
         })
     }
 
-    /// Returns `(replica count, byte offset)` for the file's least replicated slice. Only members that satisfy `counts` and protect the
+    /// Returns `(replica count, byte offset)` for the file's least replicated slice. Only members that satisfy `member_filter` and protect the
     /// file from eviction are counted.
     ///
     /// A file has two components: its body and its URL-to-file mapping. Each may exist in several variants, such as one per login. The best
     /// replicated variant is used, so that a newly cached variant does not look like a shortage.
     ///
-    /// The count is 0 if a component in `needed` has no complete copy. Returns `None` if no component is complete or needed.
+    /// The count is 0 if a component in `needed_parts` has no complete copy. Returns `None` if no component is complete or needed.
     pub(super) fn least_replicated(
         &self,
-        needed: FileParts,
-        counts: impl Fn(u64) -> bool,
+        needed_parts: FileParts,
+        member_filter: impl Fn(u64) -> bool,
     ) -> Option<(usize, u64)> {
-        let counted = || self.0.iter().filter(|(id, holding)| holding.is_kept && counts(**id));
-        let fewest_of = |model: &Replica| {
-            let has = |replica: &Replica, part| {
-                replica.name() == model.name()
-                    && if replica.version == model.version {
+        let counted_holdings =
+            || self.0.iter().filter(|(id, holding)| holding.is_kept && member_filter(**id));
+        let min_replicas = |reference: &Replica| {
+            let has_part = |replica: &Replica, part| {
+                replica.name() == reference.name()
+                    && if replica.version == reference.version {
                         replica.has(part)
                     } else {
                         replica.stored_bytes() == replica.len
                     }
             };
-            let holders = |part| {
-                counted()
+            let holder_count = |part| {
+                counted_holdings()
                     .filter(|(_, holding)| {
-                        holding.replicas.iter().any(|replica| has(replica, part))
+                        holding.replicas.iter().any(|replica| has_part(replica, part))
                     })
                     .count()
             };
-            model.parts().map(|part| (holders(part), model.place_of(part))).min()
+            reference.parts().map(|part| (holder_count(part), reference.place_of(part))).min()
         };
-        let whole: Vec<_> = self
+        let complete_versions: Vec<_> = self
             .current_versions()
             .into_iter()
             .filter(is_whole)
             .map(|sources| sources[0].1)
             .collect();
-        let best = |is_needed: bool, is_such: fn(&Replica) -> bool| {
-            let found = whole
+        let best_replicated = |is_needed: bool, is_component: fn(&Replica) -> bool| {
+            let best_count = complete_versions
                 .iter()
-                .filter(|model| is_such(model))
-                .filter_map(|model| fewest_of(model))
+                .filter(|reference| is_component(reference))
+                .filter_map(|reference| min_replicas(reference))
                 .max();
-            found.or(is_needed.then_some((0, 0)))
+            best_count.or(is_needed.then_some((0, 0)))
         };
-        [best(needed.name, Replica::opens_path), best(needed.body, |model| model.len > 0)]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            best_replicated(needed_parts.name, Replica::opens_path),
+            best_replicated(needed_parts.body, |reference| reference.len > 0),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }
 

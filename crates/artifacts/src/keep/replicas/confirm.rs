@@ -42,26 +42,26 @@ impl Replicator {
     /// the voters have no room for more. Returns the files that are not fully replicated.
     ///
     /// # Errors
-    /// Too few members have confirmed a file, or no member has a file in `required`.
+    /// Too few members have confirmed a file, or no member has a file in `required_files`.
     pub(in crate::keep) async fn replicate(
         self: &Arc<Self>,
         lease: LeaseId,
         files: &[&File],
-        required: &[&File],
+        required_files: &[&File],
     ) -> Result<StemShortages, KeepError> {
-        let mut needed: BTreeMap<&Text, FileParts> = files
+        let mut needed_parts: BTreeMap<&Text, FileParts> = files
             .iter()
             .flat_map(|file| stored_parts(file))
-            .map(|stored| (stored.stem, FileParts::default()))
+            .map(|stored_part| (stored_part.stem, FileParts::default()))
             .collect();
-        for stored in required.iter().flat_map(|file| stored_parts(file)) {
+        for stored_part in required_files.iter().flat_map(|file| stored_parts(file)) {
             // Do not require the body of an empty file, because a replica listing cannot distinguish an empty body from a bodiless URL
             // mapping.
-            needed.insert(
-                stored.stem,
+            needed_parts.insert(
+                stored_part.stem,
                 FileParts {
-                    body: stored.needed_parts().body && stored.file.bytes > 0,
-                    ..stored.needed_parts()
+                    body: stored_part.needed_parts().body && stored_part.file.bytes > 0,
+                    ..stored_part.needed_parts()
                 },
             );
         }
@@ -69,52 +69,55 @@ impl Replicator {
         loop {
             self.run_rounds(Some(&[lease_name(lease)]), None).await;
             attempts += 1;
-            match self.confirm(&needed).await {
+            match self.confirm(&needed_parts).await {
                 Err(_) if attempts < ATTEMPTS => sleep(RETRY_DELAY).await,
-                confirmed => return confirmed,
+                result => return result,
             }
         }
     }
 
     async fn confirm(
         &self,
-        needed: &BTreeMap<&Text, FileParts>,
+        needed_parts: &BTreeMap<&Text, FileParts>,
     ) -> Result<StemShortages, KeepError> {
         let placement = self.placement();
-        let durable = self.flush(&self.other_members()).await;
-        let is_flushed_here = self.store().flush().await.is_ok();
-        let is_durable =
-            |member| durable.contains(&member) || member == self.cluster.id() && is_flushed_here;
-        let stems: Vec<_> = needed.keys().map(ToString::to_string).collect();
-        let mut parts = needed.values();
-        let mut others = durable.clone();
+        let flushed_members = self.flush(&self.other_members()).await;
+        let is_flushed_locally = self.store().flush().await.is_ok();
+        let is_durable = |member| {
+            flushed_members.contains(&member) || member == self.cluster.id() && is_flushed_locally
+        };
+        let stems: Vec<_> = needed_parts.keys().map(ToString::to_string).collect();
+        let mut parts = needed_parts.values();
+        let mut other_members = flushed_members.clone();
         let mut shortages = StemShortages::default();
         for stems in split_into_batches(&stems) {
-            for ((stem, census), needed) in
-                stems.iter().zip(self.take_census(&mut others, stems).await).zip(parts.by_ref())
+            for ((stem, census), needed_parts) in stems
+                .iter()
+                .zip(self.take_census(&mut other_members, stems).await)
+                .zip(parts.by_ref())
             {
-                let Some((replicas, place)) = census.least_replicated(*needed, |member| {
+                let Some((replicas, offset)) = census.least_replicated(*needed_parts, |member| {
                     placement.has_voter(member) && is_durable(member)
                 }) else {
                     continue;
                 };
-                let places = placement
-                    .holders(stem, place)
+                let reachable_holders = placement
+                    .holders(stem, offset)
                     .filter(|voter| voter.presence == VoterPresence::Answering)
                     .count();
-                let wanted = placement.copies;
-                if replicas < places.min(wanted / 2 + 1).max(1) {
+                let target_replicas = placement.copies;
+                if replicas < reachable_holders.min(target_replicas / 2 + 1).max(1) {
                     return Err(KeepError::MemberAway(format!(
-                        "nothing new is kept, because {} has only {replicas} of {wanted} replicas; check the disks and the members, and repeat the command",
+                        "nothing new is kept, because {} has only {replicas} of {target_replicas} replicas; check the disks and the members, and repeat the command",
                         redacted(stem)
                     )));
                 }
-                if replicas < wanted {
+                if replicas < target_replicas {
                     shortages.0.insert(
                         stem.clone(),
                         ReplicaShortage {
                             replicas,
-                            wanted,
+                            wanted: target_replicas,
                             lacks_room: placement.lacks_room(stem),
                         },
                     );
@@ -127,8 +130,8 @@ impl Replicator {
     /// Asks `members` to flush their caches to disk, and returns the members that succeeded.
     pub(super) async fn flush(&self, members: &[u64]) -> Vec<u64> {
         let flush = |member| async move {
-            let answer = ask(&*self.cluster, member, MemberCall::Flush).await;
-            matches!(answer, Some(MemberAnswer::Flush(true))).then_some(member)
+            let response = ask(&*self.cluster, member, MemberCall::Flush).await;
+            matches!(response, Some(MemberAnswer::Flush(true))).then_some(member)
         };
         join_all(members.iter().copied().map(flush).collect::<Vec<_>>())
             .await

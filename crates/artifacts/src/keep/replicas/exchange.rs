@@ -27,13 +27,13 @@ impl Replicator {
     /// Opens a stored object for another member to copy. Fails if this member lacks the object, cannot read it, or may have missed a purge.
     pub(in crate::keep) async fn object_for_member(
         &self,
-        wanted: &ReplicaObject,
+        request: &ReplicaObject,
     ) -> Result<ReplicaStream, CallError> {
-        let applied = self.cluster.applied();
+        let applied_index = self.cluster.applied();
         if self.store().doubt().is_some() {
             return Err(IN_DOUBT.into());
         }
-        match self.store().send_replica(wanted, applied).await {
+        match self.store().send_replica(request, applied_index).await {
             Ok(Some(object)) => Ok(object),
             Ok(None) => Err("it lacks the object".into()),
             Err(error) => Err(CallError(format!("it cannot read the object: {error}"))),
@@ -43,37 +43,41 @@ impl Replicator {
     /// Whether a slice is lost from the body under the key prefix `stem`, which is spread over several members. A slice is lost if no
     /// member stores it. Returns `false` if a queried member fails to report its slices.
     pub(in crate::keep) async fn lacks_slices(&self, stem: &str) -> bool {
-        let mut others = self.other_members();
-        let asked = others.len() + 1;
-        let census = self.take_census(&mut others, &[stem.to_owned()]).await;
-        census.iter().any(|stem_census| stem_census.0.len() == asked && !stem_census.has_body())
+        let mut other_members = self.other_members();
+        let member_count = other_members.len() + 1;
+        let census = self.take_census(&mut other_members, &[stem.to_owned()]).await;
+        census
+            .iter()
+            .any(|stem_census| stem_census.0.len() == member_count && !stem_census.has_body())
     }
 
-    /// Lists the replicas under each key prefix in `stems`, on this member and on the members in `others`. Afterwards, `others` contains
+    /// Lists the replicas under each key prefix in `stems`, on this member and on the members in `other_members`. Afterwards, `other_members` contains
     /// only the members that responded.
     pub(in crate::keep) async fn take_census(
         &self,
-        others: &mut Vec<u64>,
+        other_members: &mut Vec<u64>,
         stems: &[String],
     ) -> Vec<StemCensus> {
-        let asked = others.drain(..).map(|id| async move {
+        let calls = other_members.drain(..).map(|id| async move {
             match ask(&*self.cluster, id, MemberCall::Holdings(stems.to_vec())).await? {
                 MemberAnswer::Holdings(holdings) => Some((id, holdings)),
                 _ => None,
             }
         });
-        let (answers, local) = tokio::join!(join_all(asked), self.holdings(stems));
-        let local = local.inspect_err(log_listing_error).ok();
-        others.extend(answers.iter().flatten().map(|(id, _)| *id));
-        let mut all: Vec<_> = stems.iter().map(|_| StemCensus::default()).collect();
-        for (id, holdings) in
-            answers.into_iter().flatten().chain(local.map(|holdings| (self.cluster.id(), holdings)))
+        let (responses, local_holdings) = tokio::join!(join_all(calls), self.holdings(stems));
+        let local_holdings = local_holdings.inspect_err(log_listing_error).ok();
+        other_members.extend(responses.iter().flatten().map(|(id, _)| *id));
+        let mut censuses: Vec<_> = stems.iter().map(|_| StemCensus::default()).collect();
+        for (id, holdings) in responses
+            .into_iter()
+            .flatten()
+            .chain(local_holdings.map(|holdings| (self.cluster.id(), holdings)))
         {
-            for (census, holding) in all.iter_mut().zip(holdings) {
+            for (census, holding) in censuses.iter_mut().zip(holdings) {
                 census.0.insert(id, holding);
             }
         }
-        all
+        censuses
     }
 
     pub(super) async fn holding(&self, stem: &str) -> Option<StemHolding> {
@@ -95,16 +99,16 @@ impl Replicator {
 impl ReplicaSource for Replicator {
     fn pull(&self, member: u64, object: ReplicaObject) -> BoxFuture<'_, Option<ReplicaStream>> {
         Box::pin(async move {
-            let turn = self.pulls.clone().acquire_owned().await;
-            let answer = ask(&*self.cluster, member, MemberCall::Object(object)).await?;
-            let MemberAnswer::Object(ReplicaObjectStream((header, bytes))) = answer else {
+            let permit = self.pull_permits.clone().acquire_owned().await;
+            let response = ask(&*self.cluster, member, MemberCall::Object(object)).await?;
+            let MemberAnswer::Object(ReplicaObjectStream((header, bytes))) = response else {
                 return None;
             };
             Some((
                 header,
                 bytes
                     .inspect(move |_| {
-                        let _held = &turn;
+                        let _permit = &permit;
                     })
                     .boxed(),
             ))

@@ -39,19 +39,20 @@ impl Replicator {
         for voter in &mut voters {
             voter.capacity.bytes = self.unkept_capacity(voter.id);
         }
-        let filling = move |quarters: u64| {
-            let mut wanted = WantedStems::default();
-            wanted.add(&files, false);
+        let place_at_fill = move |quarters: u64| {
+            let mut wanted_stems = WantedStems::default();
+            wanted_stems.add(&files, false);
             let mut voters = voters.clone();
             for voter in &mut voters {
                 voter.capacity.bytes = voter.capacity.bytes / 4 * quarters;
             }
-            Placement::new(wanted, voters, 1)
+            Placement::new(wanted_stems, voters, 1)
         };
         // Try half of each voter's capacity, then three quarters, and then all of it. A cache starts to evict before it is full, so use the
         // lowest level that fits.
-        let placing = move || (2..=4).map(filling).find(|placement| placement.unplaced_bytes == 0);
-        spawn_blocking(placing).await.ok()?
+        let find_placement =
+            move || (2..=4).map(place_at_fill).find(|placement| placement.unplaced_bytes == 0);
+        spawn_blocking(find_placement).await.ok()?
     }
 }
 

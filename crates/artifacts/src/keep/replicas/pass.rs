@@ -34,62 +34,68 @@ const EXCESS_DIVISOR: u64 = 8;
 struct PassBatch<'a> {
     replicator: &'a Replicator,
     /// The IDs of the other members that have listed their replicas for this batch.
-    others: &'a [u64],
+    other_members: &'a [u64],
     /// The members that have flushed their caches since they reported their replicas, so that those replicas are known to be durable.
     /// Filled on first use.
-    flushed: OnceCell<Vec<u64>>,
+    flushed_members: OnceCell<Vec<u64>>,
     /// When this member began to ask the others for their replica listings.
-    began: Instant,
-    ended: Instant,
+    census_started_at: Instant,
+    census_ended_at: Instant,
 }
 
 impl Replicator {
     /// Runs one replication pass: fetches missing replicas and releases surplus ones. `names` selects the kept artifacts and leases whose
-    /// files to process, and `None` selects all. The time spent on assigning and listing replicas is added to `listing`.
+    /// files to process, and `None` selects all. The time spent on assigning and listing replicas is added to `listing_time`.
     pub(in crate::keep) async fn run_pass(
         &self,
         names: Option<&[String]>,
-        listing: &mut Duration,
+        listing_time: &mut Duration,
     ) -> PassReport {
-        let unsettled =
+        let failed_report =
             PassReport { is_unsettled: true, has_failed: true, ..PassReport::default() };
         let is_current = self.cluster.may_serve() || self.cluster.ready(POLL_TIMEOUT).await;
         if !is_current || self.store().doubt().is_some() || self.ledger.is_behind() {
-            return unsettled;
+            return failed_report;
         }
-        let Ok(placement) = self.replace_placement(listing).await else { return unsettled };
+        let Ok(placement) = self.replace_placement(listing_time).await else {
+            return failed_report;
+        };
         self.apply_claims().await;
         let stems = self.stems_for(&placement, names);
-        let mut others = self.other_members();
+        let mut other_members = self.other_members();
         let mut report = PassReport::default();
-        let asked = others.len();
+        let initial_peer_count = other_members.len();
         for stems in split_into_batches(&stems) {
-            let began = Instant::now();
-            let answering = others.len();
-            let all = self.take_census(&mut others, stems).await;
-            *listing += if others.len() == answering { began.elapsed() } else { Duration::ZERO };
+            let census_started_at = Instant::now();
+            let peer_count = other_members.len();
+            let censuses = self.take_census(&mut other_members, stems).await;
+            *listing_time += if other_members.len() == peer_count {
+                census_started_at.elapsed()
+            } else {
+                Duration::ZERO
+            };
             let batch = PassBatch {
                 replicator: self,
-                others: &others,
-                flushed: OnceCell::new(),
-                began,
-                ended: Instant::now(),
+                other_members: &other_members,
+                flushed_members: OnceCell::new(),
+                census_started_at,
+                census_ended_at: Instant::now(),
             };
-            let work: Vec<_> = stems
+            let tasks: Vec<_> = stems
                 .iter()
-                .zip(all)
+                .zip(censuses)
                 .map(|(stem, census)| Box::pin(batch.reconcile(stem, census)))
                 .collect();
-            let mut work = stream::iter(work).buffer_unordered(MAX_CONCURRENT_FILES);
-            while let Some(outcome) = work.next().await {
-                report.add(outcome.unwrap_or(unsettled));
+            let mut tasks = stream::iter(tasks).buffer_unordered(MAX_CONCURRENT_FILES);
+            while let Some(outcome) = tasks.next().await {
+                report.add(outcome.unwrap_or(failed_report));
             }
             // Update the reported shortages after a slow batch, so that they stay current during a long pass.
-            if began.elapsed() > CENSUS_LIFETIME {
+            if census_started_at.elapsed() > CENSUS_LIFETIME {
                 self.update_shortages().await;
             }
         }
-        report.is_unsettled |= others.len() < asked;
+        report.is_unsettled |= other_members.len() < initial_peer_count;
         if report.has_changed {
             self.apply_claims().await;
         }
@@ -97,7 +103,7 @@ impl Replicator {
             report.add(if self.store().flush().await.is_ok() {
                 PassReport::default()
             } else {
-                unsettled
+                failed_report
             });
         }
         self.update_shortages().await;
@@ -107,47 +113,49 @@ impl Replicator {
     /// Recomputes the replica shortage of each kept artifact or path from its least replicated file. A non-voting member does not count
     /// replicas, and copies the result from a voter.
     pub(in crate::keep) async fn update_shortages(&self) {
-        let copy = &self.ledger.copy;
-        let mut short = BTreeMap::new();
+        let ledger_copy = &self.ledger.copy;
+        let mut shortages = BTreeMap::new();
         if self.cluster.is_lasting(self.cluster.id()) {
             let placement = self.placement();
-            let stems = &mut self.state.lock().short_stems;
+            let stems = &mut self.state.lock().stem_shortages;
             stems.retain(|stem, _| placement.stems.contains_key(&**stem));
             let has_shortage = stems.values().any(|(shortage, _)| shortage.is_some());
-            for (_, item) in copy.read().items().take_while(|_| has_shortage) {
-                let of_stems =
+            for (_, item) in ledger_copy.read().items().take_while(|_| has_shortage) {
+                let stem_shortages =
                     item.files().flat_map(File::keys).filter_map(|(stem, _)| stems.get(&**stem)?.0);
-                short.extend(
-                    keep_name(item).map(ToString::to_string).zip(ReplicaShortage::worst(of_stems)),
+                shortages.extend(
+                    keep_name(item)
+                        .map(ToString::to_string)
+                        .zip(ReplicaShortage::worst(stem_shortages)),
                 );
             }
         } else if let Some(voter) = self
             .other_members()
             .into_iter()
-            .find(|id| copy.protects_any() && self.cluster.is_lasting(*id))
-            && let Some(MemberAnswer::Shortages(at_voter)) =
+            .find(|id| ledger_copy.protects_any() && self.cluster.is_lasting(*id))
+            && let Some(MemberAnswer::Shortages(voter_shortages)) =
                 ask(&*self.cluster, voter, MemberCall::Shortages).await
         {
-            short = at_voter;
+            shortages = voter_shortages;
         }
-        self.state.lock().short_keeps = Arc::new(short);
+        self.state.lock().keep_shortages = Arc::new(shortages);
     }
 
     /// Returns the stems (key prefixes) that a replication pass should process. Stems with surplus copies on this member are always
     /// included and come first, because releasing them frees space.
     fn stems_for(&self, placement: &Placement, names: Option<&[String]>) -> Vec<String> {
-        let named: Vec<Text> = match names {
+        let selected_stems: Vec<Text> = match names {
             Some(names) => {
                 let ledger = self.ledger.read();
                 let leases =
                     ledger.leases().iter().filter(|(id, _)| names.contains(&lease_name(**id)));
-                let kept = names
+                let kept_files = names
                     .iter()
                     .flat_map(|name| items_kept_as(&ledger, name))
                     .flat_map(Item::files);
                 leases
                     .flat_map(|(_, lease)| lease.files())
-                    .chain(kept)
+                    .chain(kept_files)
                     .flat_map(File::keys)
                     .map(|(stem, _)| stem.clone())
                     .collect()
@@ -156,13 +164,13 @@ impl Replicator {
         };
         let is_voter = self.cluster.is_lasting(self.cluster.id());
         let claims = self.claims().read();
-        let due = named.iter().chain(claims.retained.keys()).filter(|stem| {
-            placement.stems.get(*stem).is_some_and(|placed| placed.is_replicated)
-                && (is_voter || !claims.released.contains(*stem))
+        let due_stems = selected_stems.iter().chain(claims.retained_bytes.keys()).filter(|stem| {
+            placement.stems.get(*stem).is_some_and(|placed_stem| placed_stem.is_replicated)
+                && (is_voter || !claims.released_stems.contains(*stem))
         });
-        let in_order: BTreeSet<_> =
-            due.map(|stem| (!claims.retained.contains_key(stem), stem)).collect();
-        in_order.into_iter().map(|(_, stem)| stem.to_string()).collect()
+        let sorted_stems: BTreeSet<_> =
+            due_stems.map(|stem| (!claims.retained_bytes.contains_key(stem), stem)).collect();
+        sorted_stems.into_iter().map(|(_, stem)| stem.to_string()).collect()
     }
 
     /// Writes this member's current space reservations to the cache. Ignores errors, because the task that persists the ledger retries the
@@ -181,14 +189,15 @@ impl PassBatch<'_> {
     /// cannot list its replicas now.
     async fn reconcile(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
         let replicator = self.replicator;
-        let me = self.replicator.cluster.id();
+        let local_id = self.replicator.cluster.id();
         let mut report = PassReport::default();
-        let lock =
+        let lock_index =
             BuildHasherDefault::<DefaultHasher>::default().hash_one(stem) % STEM_LOCKS as u64;
-        let mut last_change = replicator.stem_locks.get(usize::try_from(lock).ok()?)?.lock().await;
-        let duties = census.0.get(&me)?.duties.clone();
-        if *last_change >= Some(self.began) {
-            census.0.insert(me, replicator.holding(stem).await?);
+        let mut last_change =
+            replicator.stem_locks.get(usize::try_from(lock_index).ok()?)?.lock().await;
+        let assigned_extents = census.0.get(&local_id)?.duties.clone();
+        if *last_change >= Some(self.census_started_at) {
+            census.0.insert(local_id, replicator.holding(stem).await?);
         }
         for sources in census.current_versions() {
             match self.fetch(&census, &sources).await {
@@ -210,24 +219,25 @@ impl PassBatch<'_> {
         }
         if report.has_changed {
             *last_change = Some(Instant::now());
-            census.0.insert(me, replicator.holding(stem).await?);
+            census.0.insert(local_id, replicator.holding(stem).await?);
         }
-        let _placing = replicator.placing.read().await;
+        let _placement_guard = replicator.placement_lock.read().await;
         let placement = replicator.placement();
         // Release copies only if the replica listing is recent and this member's assignment is unchanged. An older listing may show a copy
         // that another member has since released, relying on this member's copy.
-        let is_current = self.ended.elapsed() < CENSUS_LIFETIME
-            && placement.assigned_extents(stem, me) == duties;
-        let is_awaited = census.0.values().all(|holding| holding.replicas.is_empty())
+        let is_current = self.census_ended_at.elapsed() < CENSUS_LIFETIME
+            && placement.assigned_extents(stem, local_id) == assigned_extents;
+        let is_store_pending = census.0.values().all(|holding| holding.replicas.is_empty())
             && !ledger.read().is_held(&stem.into());
-        if is_current && is_awaited {
+        if is_current && is_store_pending {
             // A running command has yet to store this file, and may store it on any member. No member therefore marks it as released.
-            report.has_changed |= replicator.claims().write().retained.remove(stem).is_some();
+            report.has_changed |= replicator.claims().write().retained_bytes.remove(stem).is_some();
         } else if is_current {
-            let needed = self.release_surplus(stem, &census, &placement).await;
-            report.has_changed |= replicator.claims().write().set_needed_bytes(stem, me, needed);
-            report.is_unsettled |=
-                needed.is_some() && replicator.claims().read().retained.contains_key(stem);
+            let needed_bytes = self.release_surplus(stem, &census, &placement).await;
+            report.has_changed |=
+                replicator.claims().write().set_needed_bytes(stem, local_id, needed_bytes);
+            report.is_unsettled |= needed_bytes.is_some()
+                && replicator.claims().read().retained_bytes.contains_key(stem);
         } else {
             report.is_unsettled = true;
         }
@@ -245,36 +255,40 @@ impl PassBatch<'_> {
         census: &StemCensus,
         sources: &ReplicaSources<'_>,
     ) -> Result<bool, ReplicaError> {
-        let me = self.replicator.cluster.id();
-        let model = sources[0].1;
-        let Some(holding) = census.0.get(&me).filter(|holding| holding.is_kept) else {
+        let local_id = self.replicator.cluster.id();
+        let newest_replica = sources[0].1;
+        let Some(holding) = census.0.get(&local_id).filter(|holding| holding.is_kept) else {
             return Ok(false);
         };
-        let former = holding.replicas.iter().find(|replica| replica.name() == model.name());
-        let (same, others): (Vec<_>, Vec<_>) = sources.iter().partition(|(id, _)| *id == me);
-        let has =
-            |some: &ReplicaSources<'_>, part| some.iter().any(|(_, replica)| replica.has(part));
-        let is_due = |part: &u64| {
-            extent_at(&holding.duties, model.place_of(*part)) == Some(true)
-                && !has(&same, *part)
-                && has(&others, *part)
+        let local_replica =
+            holding.replicas.iter().find(|replica| replica.name() == newest_replica.name());
+        let (local_sources, remote_sources): (Vec<_>, Vec<_>) =
+            sources.iter().partition(|(id, _)| *id == local_id);
+        let has_part = |candidates: &ReplicaSources<'_>, part| {
+            candidates.iter().any(|(_, replica)| replica.has(part))
         };
-        let parts: Vec<_> = model.parts().filter(is_due).collect();
+        let needs_fetch = |part: &u64| {
+            extent_at(&holding.duties, newest_replica.place_of(*part)) == Some(true)
+                && !has_part(&local_sources, *part)
+                && has_part(&remote_sources, *part)
+        };
+        let parts: Vec<_> = newest_replica.parts().filter(needs_fetch).collect();
         // Do not replace the local version with an older or incomplete one. The local version may only look incomplete because its other
         // slices are on an unreachable member.
         if parts.is_empty()
-            || same.is_empty()
-                && former.is_some_and(|replica| !is_whole(sources) || replica.time > model.time)
+            || local_sources.is_empty()
+                && local_replica
+                    .is_some_and(|replica| !is_whole(sources) || replica.time > newest_replica.time)
         {
             return Ok(false);
         }
         let disks = self.replicator.disks();
         if disks.kept_bytes() > disks.keep_limit() + disks.keep_limit() / EXCESS_DIVISOR {
-            return Err(straightway_cache::CacheError::NoSpace { len: model.len }.into());
+            return Err(straightway_cache::CacheError::NoSpace { len: newest_replica.len }.into());
         }
         self.replicator
             .store()
-            .copy_replica(self.replicator, &others, former, &parts)
+            .copy_replica(self.replicator, &remote_sources, local_replica, &parts)
             .await
             .map(|()| true)
     }
@@ -288,51 +302,58 @@ impl PassBatch<'_> {
         census: &StemCensus,
         placement: &Placement,
     ) -> Option<u64> {
-        let me = self.replicator.cluster.id();
+        let local_id = self.replicator.cluster.id();
         let disks = self.replicator.disks();
-        let holding = census.0.get(&me)?;
-        let current = census.current_versions();
+        let holding = census.0.get(&local_id)?;
+        let current_versions = census.current_versions();
         // A full member releases a slice as soon as one assigned member has it. If it waited for all of them, full members could deadlock,
         // each waiting for the other to free space.
         let is_full = disks.kept_bytes() > disks.keep_limit();
-        let share = placement.assigned_bytes(stem, me);
-        let mut needed = None;
+        let assigned_bytes = placement.assigned_bytes(stem, local_id);
+        let mut needed_bytes = None;
         for replica in &holding.replicas {
             let Some(sources) =
-                current.iter().find(|sources| sources[0].1.name() == replica.name())
+                current_versions.iter().find(|sources| sources[0].1.name() == replica.name())
             else {
                 continue;
             };
-            let model = sources[0].1;
-            let is_safe = |part: u64, durable: &[u64]| {
-                let holders = placement.holders(stem, model.place_of(part)).map(|voter| voter.id);
-                let (sure, unsure): (Vec<_>, Vec<_>) = holders.partition(|id| {
-                    durable.contains(id) && census.is_reliable_holder(*id, sources, part)
-                });
-                !sure.is_empty()
-                    && !unsure.contains(&me)
-                    && (unsure.is_empty() || is_full || !holding.is_kept)
+            let newest_replica = sources[0].1;
+            let can_release = |part: u64, durable_members: &[u64]| {
+                let holders =
+                    placement.holders(stem, newest_replica.place_of(part)).map(|voter| voter.id);
+                let (confirmed_holders, unconfirmed_holders): (Vec<_>, Vec<_>) =
+                    holders.partition(|id| {
+                        durable_members.contains(id)
+                            && census.is_reliable_holder(*id, sources, part)
+                    });
+                !confirmed_holders.is_empty()
+                    && !unconfirmed_holders.contains(&local_id)
+                    && (unconfirmed_holders.is_empty() || is_full || !holding.is_kept)
             };
-            let mut surplus: Vec<_> = model
+            let mut surplus_parts: Vec<_> = newest_replica
                 .parts()
-                .filter(|part| replica.version != model.version || replica.has(*part))
+                .filter(|part| replica.version != newest_replica.version || replica.has(*part))
                 .collect();
-            let held = surplus.len();
-            surplus.retain(|part| is_safe(*part, self.others));
-            let is_released = self.replicator.claims().read().released.contains(stem);
-            if !surplus.is_empty() && !is_released {
-                let durable = self.flush_members_once().await;
-                surplus.retain(|part| is_safe(*part, durable));
+            let held_part_count = surplus_parts.len();
+            surplus_parts.retain(|part| can_release(*part, self.other_members));
+            let is_released = self.replicator.claims().read().released_stems.contains(stem);
+            if !surplus_parts.is_empty() && !is_released {
+                let durable_members = self.flush_members_once().await;
+                surplus_parts.retain(|part| can_release(*part, durable_members));
             }
-            if surplus.len() == held
-                && share.is_none()
-                && (replica.version == model.version || replica.time <= model.time)
+            if surplus_parts.len() == held_part_count
+                && assigned_bytes.is_none()
+                && (replica.version == newest_replica.version
+                    || replica.time <= newest_replica.time)
             {
                 continue;
             }
             let mut bytes = replica.stored_bytes();
-            if replica.version == model.version && replica.is_divisible && !surplus.is_empty() {
-                let dropped: u64 = surplus
+            if replica.version == newest_replica.version
+                && replica.is_divisible
+                && !surplus_parts.is_empty()
+            {
+                let dropped_bytes: u64 = surplus_parts
                     .iter()
                     .map(|part| {
                         replica.place_of(part + 1).min(replica.len) - replica.place_of(*part)
@@ -341,36 +362,37 @@ impl PassBatch<'_> {
                 bytes -= self
                     .replicator
                     .store()
-                    .drop_parts(replica, surplus)
+                    .drop_parts(replica, surplus_parts)
                     .await
-                    .map_or(0, |()| dropped);
+                    .map_or(0, |()| dropped_bytes);
             }
-            needed = needed
-                .max(Some(bytes.min(placement.stems.get(stem).map_or(0, |placed| placed.bytes))));
+            needed_bytes = needed_bytes.max(Some(
+                bytes.min(placement.stems.get(stem).map_or(0, |placed_stem| placed_stem.bytes)),
+            ));
         }
-        needed
+        needed_bytes
     }
 
     async fn flush_members_once(&self) -> &[u64] {
-        self.flushed.get_or_init(|| self.replicator.flush(self.others)).await
+        self.flushed_members.get_or_init(|| self.replicator.flush(self.other_members)).await
     }
 
     /// Counts the replicas under the key prefix `stem`, and records any shortage. Returns whether a reachable voter still has to fetch its
     /// replica.
     fn count_replicas(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
-        let wanted = placement.copies;
+        let target_replicas = placement.copies;
         let shortage = census
             .least_replicated(FileParts::default(), |id| placement.has_voter(id))
-            .filter(|(replicas, _)| *replicas < wanted)
+            .filter(|(replicas, _)| *replicas < target_replicas)
             .map(|(replicas, _)| ReplicaShortage {
                 replicas,
-                wanted,
+                wanted: target_replicas,
                 lacks_room: placement.lacks_room(stem),
             });
-        let stems = &mut self.replicator.state.lock().short_stems;
+        let stems = &mut self.replicator.state.lock().stem_shortages;
         // Do not overwrite a more recent count from a concurrent pass.
-        if stems.get(stem).is_none_or(|(_, counted)| *counted <= self.began) {
-            stems.insert(stem.to_owned(), (shortage, self.began));
+        if stems.get(stem).is_none_or(|(_, counted_at)| *counted_at <= self.census_started_at) {
+            stems.insert(stem.to_owned(), (shortage, self.census_started_at));
         }
         shortage.is_some() && census.lacks_replicas(stem, placement)
     }

@@ -48,8 +48,8 @@ pub(in crate::keep) struct Replicator {
     pub(super) state: Mutex<ReplicatorState>,
     /// Prevents replicas from being reassigned while this member gives up one of its copies. Reassigning takes the write lock, and giving
     /// up a copy takes the read lock.
-    pub(super) placing: RwLock<()>,
-    pub(super) pulls: Arc<Semaphore>,
+    pub(super) placement_lock: RwLock<()>,
+    pub(super) pull_permits: Arc<Semaphore>,
     /// Sharded locks that prevent concurrent replication of the same key prefix. Each mutex stores when a replica was last fetched under
     /// it. A task that listed this member's replicas before that time must list them again.
     pub(super) stem_locks: Vec<tokio::sync::Mutex<Option<Instant>>>,
@@ -59,11 +59,11 @@ pub(in crate::keep) struct Replicator {
 pub(super) struct ReplicatorState {
     /// The capacity that each voter last advertised, by member ID.
     offers: HashMap<u64, MemberOffer>,
-    silent_since: HashMap<u64, Instant>,
-    pub(super) leaving: Option<(u64, Instant)>,
+    unreachable_since: HashMap<u64, Instant>,
+    pub(super) leaving_member: Option<(u64, Instant)>,
     /// The replica shortage, if any, of each stem (key prefix), with the time at which the replicas were counted.
-    pub(super) short_stems: HashMap<String, (Option<ReplicaShortage>, Instant)>,
-    pub(super) short_keeps: Arc<BTreeMap<String, ReplicaShortage>>,
+    pub(super) stem_shortages: HashMap<String, (Option<ReplicaShortage>, Instant)>,
+    pub(super) keep_shortages: Arc<BTreeMap<String, ReplicaShortage>>,
     pub(super) last_poll: Option<Instant>,
     /// Receivers for the results of the replication passes that commands have requested, by pass ID.
     pub(super) passes: HashMap<u64, watch::Receiver<Option<PassReport>>>,
@@ -79,31 +79,35 @@ impl Replicator {
             members: members.clone(),
             ledger: members.ledger.clone(),
             state: Mutex::default(),
-            placing: RwLock::default(),
+            placement_lock: RwLock::default(),
             stem_locks,
-            pulls: Arc::new(Semaphore::new(MAX_CONCURRENT_PULLS)),
+            pull_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_PULLS)),
         };
-        let knows_none = || replicator.store().shared_secrets().is_empty();
-        let brings_responses = knows_none() && replicator.disks().stats().objects > 0
-            || members.ledger.has_brought_keeps;
-        let learning = async {
-            while knows_none() {
+        let lacks_secrets = || replicator.store().shared_secrets().is_empty();
+        let has_prior_responses = lacks_secrets() && replicator.disks().stats().objects > 0
+            || members.ledger.has_prior_keeps;
+        let fetch_secrets = async {
+            while lacks_secrets() {
                 replicator.exchange_offers().await;
                 // The member that joined first does not wait for secrets. A starting member sends none, so members that start together
                 // would otherwise all wait for each other.
                 let members = replicator.cluster.members().into_iter();
                 let members = members.filter_map(|member| replicator.cluster.member(member));
-                let earliest = members.min_by_key(|member| member.joined);
-                if earliest.is_some_and(|member| member.id == replicator.cluster.id()) {
+                let oldest_member = members.min_by_key(|member| member.joined);
+                if oldest_member.is_some_and(|member| member.id == replicator.cluster.id()) {
                     break;
                 }
                 sleep(OFFER_RETRY_DELAY).await;
             }
         };
         drop(
-            timeout(if brings_responses { OFFER_TIMEOUT } else { SECRETS_TIMEOUT }, learning).await,
+            timeout(
+                if has_prior_responses { OFFER_TIMEOUT } else { SECRETS_TIMEOUT },
+                fetch_secrets,
+            )
+            .await,
         );
-        if brings_responses || knows_none() {
+        if has_prior_responses || lacks_secrets() {
             replicator.store().share_own_secret().await;
         }
         Some(Arc::new(replicator))
@@ -111,57 +115,61 @@ impl Replicator {
 
     /// Returns the replica shortage of each kept artifact or path that has one, by name.
     pub(in crate::keep) fn shortages(&self) -> Arc<BTreeMap<String, ReplicaShortage>> {
-        self.state.lock().short_keeps.clone()
+        self.state.lock().keep_shortages.clone()
     }
 
     /// Checks that the cluster has room to keep `files`. Fails if adding them would increase the number of bytes that fit on no voter.
     pub(in crate::keep) async fn check_room(&self, files: &[File]) -> Result<(), KeepError> {
         self.exchange_offers().await;
-        let after = self.compute_placement(files.to_vec()).await?;
-        if after.unplaced_bytes == 0
-            || after.unplaced_bytes <= self.compute_placement(Vec::new()).await?.unplaced_bytes
+        let new_placement = self.compute_placement(files.to_vec()).await?;
+        if new_placement.unplaced_bytes == 0
+            || new_placement.unplaced_bytes
+                <= self.compute_placement(Vec::new()).await?.unplaced_bytes
         {
             return Ok(());
         }
-        let needed = after.stems.values().map(|placed| placed.bytes).fold(0, u64::saturating_add);
-        let limits = || after.voters.iter().map(|voter| voter.capacity.bytes);
-        let per_member = limits()
-            .max()
-            .unwrap_or(0)
-            .saturating_add(after.unplaced_bytes.div_ceil(limits().len().max(1) as u64));
+        let needed_bytes = new_placement
+            .stems
+            .values()
+            .map(|placed_stem| placed_stem.bytes)
+            .fold(0, u64::saturating_add);
+        let capacities = || new_placement.voters.iter().map(|voter| voter.capacity.bytes);
+        let bytes_per_member = capacities().max().unwrap_or(0).saturating_add(
+            new_placement.unplaced_bytes.div_ceil(capacities().len().max(1) as u64),
+        );
         Err(KeepError::NoRoom(format!(
             "the cluster would keep {}, but its voters may keep only {} with padding, which is three quarters of their caches; release other keeps, add voters, or restart each without --format and with --size {}",
-            human_bytes(needed),
-            human_bytes(limits().sum()),
-            size_to_hold(per_member)
+            human_bytes(needed_bytes),
+            human_bytes(capacities().sum()),
+            size_to_hold(bytes_per_member)
         )))
     }
 
-    /// Recomputes which voters store each kept file, and puts the result into effect. Adds the computation time to `spent`.
+    /// Recomputes which voters store each kept file, and puts the result into effect. Adds the computation time to `elapsed`.
     pub(super) async fn replace_placement(
         &self,
-        spent: &mut Duration,
+        elapsed: &mut Duration,
     ) -> Result<Arc<Placement>, KeepError> {
         self.exchange_offers().await;
-        let _placing = self.placing.write().await;
-        let began = Instant::now();
-        let next = Arc::new(self.compute_placement(Vec::new()).await?);
-        self.claims().write().change_placement(next.clone(), self.cluster.id());
-        *spent += began.elapsed();
-        Ok(next)
+        let _placement_guard = self.placement_lock.write().await;
+        let started_at = Instant::now();
+        let placement = Arc::new(self.compute_placement(Vec::new()).await?);
+        self.claims().write().change_placement(placement.clone(), self.cluster.id());
+        *elapsed += started_at.elapsed();
+        Ok(placement)
     }
 
     pub(super) async fn exchange_offers(&self) {
         let mut voters = self.other_members();
         voters.retain(|id| self.cluster.is_lasting(*id));
-        let asked = voters.into_iter().map(|id| async move {
+        let calls = voters.into_iter().map(|id| async move {
             let call = MemberCall::Offer(self.store().shared_secrets());
             match self.cluster.call(id, call, OFFER_TIMEOUT).await {
                 Ok(MemberAnswer::Offer(offer)) => Some((id, offer)),
                 _ => None,
             }
         });
-        for (id, mut offer) in join_all(asked).await.into_iter().flatten() {
+        for (id, mut offer) in join_all(calls).await.into_iter().flatten() {
             self.store().add_secrets(std::mem::take(&mut offer.secrets)).await;
             if offer.capacity.is_some() {
                 self.state.lock().offers.insert(id, offer);
@@ -189,20 +197,22 @@ impl Replicator {
     /// Returns the voters that can be assigned replicas. A voter that has never advertised its capacity is assumed to be as large as this
     /// member.
     pub(in crate::keep) fn voters(&self) -> Vec<Voter> {
-        let leaving = self.leaving_member();
-        let patience = self.cluster.replication().repair_after;
+        let leaving_member = self.leaving_member();
+        let repair_after = self.cluster.replication().repair_after;
         let mut ids = self.cluster.members();
-        ids.retain(|id| self.cluster.is_lasting(*id) && Some(*id) != leaving);
+        ids.retain(|id| self.cluster.is_lasting(*id) && Some(*id) != leaving_member);
         ids.sort_unstable();
         let mut state = self.state.lock();
         state.offers.retain(|id, _| ids.contains(id));
-        state.silent_since.retain(|id, _| ids.contains(id) && !self.cluster.answers(*id));
+        state.unreachable_since.retain(|id, _| ids.contains(id) && !self.cluster.answers(*id));
         let voter = |id| {
-            let silence = (!self.cluster.answers(id))
-                .then(|| state.silent_since.entry(id).or_insert_with(Instant::now).elapsed());
-            let presence = match silence {
+            let unreachable_for = (!self.cluster.answers(id))
+                .then(|| state.unreachable_since.entry(id).or_insert_with(Instant::now).elapsed());
+            let presence = match unreachable_for {
                 None => VoterPresence::Answering,
-                Some(time) if time >= patience && !patience.is_zero() => VoterPresence::Lost,
+                Some(elapsed) if elapsed >= repair_after && !repair_after.is_zero() => {
+                    VoterPresence::Lost
+                }
                 Some(_) => VoterPresence::Silent,
             };
             Voter {
@@ -220,22 +230,22 @@ impl Replicator {
 
     /// Whether a command has recently polled for the result of a replication pass.
     pub(in crate::keep) fn is_polled(&self) -> bool {
-        self.state.lock().last_poll.is_some_and(|polled| polled.elapsed() < POLL_TIMEOUT)
+        self.state.lock().last_poll.is_some_and(|polled_at| polled_at.elapsed() < POLL_TIMEOUT)
     }
 
     /// The member that an operator is removing.
     pub(super) fn leaving_member(&self) -> Option<u64> {
         self.state
             .lock()
-            .leaving
-            .filter(|(_, asked)| asked.elapsed() < LEAVING_TIMEOUT)
+            .leaving_member
+            .filter(|(_, requested_at)| requested_at.elapsed() < LEAVING_TIMEOUT)
             .map(|(id, _)| id)
     }
 
     /// Returns the IDs of the other reachable members.
     pub(in crate::keep) fn other_members(&self) -> Vec<u64> {
-        let all = self.cluster.members().into_iter();
-        all.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
+        let members = self.cluster.members().into_iter();
+        members.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
     }
 
     pub(super) fn claims(&self) -> &parking_lot::RwLock<MemberClaims> {
@@ -259,9 +269,9 @@ impl Replicator {
         KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
     }
 
-    /// Assigns each eviction-protected (kept or leased) file to the voters that should store it. `further` lists extra files, which are
+    /// Assigns each eviction-protected (kept or leased) file to the voters that should store it. `extra_files` lists extra files, which are
     /// assigned after all others. The number of replicas is the highest `--copies` setting among the voters.
-    async fn compute_placement(&self, further: Vec<File>) -> Result<Placement, KeepError> {
+    async fn compute_placement(&self, extra_files: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let local_copies =
             self.cluster.is_lasting(self.cluster.id()).then(|| self.cluster.replication().copies);
@@ -275,11 +285,11 @@ impl Replicator {
             .max()
             .unwrap_or(1);
         let ledger = self.ledger.clone();
-        let placing = self.ledger.runtime.spawn_blocking(move || {
-            let mut wanted = WantedStems::from_ledger(&ledger.read());
-            wanted.add(&further, false);
-            Placement::new(wanted, voters, copies)
+        let placement_task = self.ledger.runtime.spawn_blocking(move || {
+            let mut wanted_stems = WantedStems::from_ledger(&ledger.read());
+            wanted_stems.add(&extra_files, false);
+            Placement::new(wanted_stems, voters, copies)
         });
-        placing.await.map_err(|_| KeepError::STOPPING)
+        placement_task.await.map_err(|_| KeepError::STOPPING)
     }
 }

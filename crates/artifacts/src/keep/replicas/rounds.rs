@@ -30,23 +30,23 @@ impl Replicator {
     /// Runs replication passes until all reachable voters have their replicas, or until this member has made no progress for
     /// [`SHARE_TIMEOUT`].
     pub(in crate::keep) async fn fetch_share(&self) {
-        let mut progress = Instant::now();
-        while progress.elapsed() < SHARE_TIMEOUT {
+        let mut last_progress_at = Instant::now();
+        while last_progress_at.elapsed() < SHARE_TIMEOUT {
             // Trust the pass only if this member is up to date and can reach another member. A pass would wrongly find nothing missing if
             // it did not know the kept files or their replicas.
-            let hears_others =
+            let can_reach_peers =
                 !self.other_members().is_empty() || self.cluster.members().len() == 1;
-            let is_current = hears_others && self.cluster.ready(POLL_TIMEOUT).await;
+            let is_current = can_reach_peers && self.cluster.ready(POLL_TIMEOUT).await;
             self.ledger.catch_up().await;
-            let mut listing = Duration::ZERO;
-            let report = self.run_pass(None, &mut listing).await;
+            let mut listing_time = Duration::ZERO;
+            let report = self.run_pass(None, &mut listing_time).await;
             if is_current && !report.is_unsettled {
                 return;
             }
             if report.has_changed || !self.cluster.may_serve() {
-                progress = Instant::now();
+                last_progress_at = Instant::now();
             }
-            sleep(IDLE_ROUND_DELAY.max(listing * 4).min(POLL_TIMEOUT)).await;
+            sleep(IDLE_ROUND_DELAY.max(listing_time * 4).min(POLL_TIMEOUT)).await;
         }
         tracing::warn!(
             "replicas of kept files may still be missing; check `straightway stat` before you stop another member"
@@ -72,11 +72,11 @@ impl Replicator {
         }
         self.require_no_other_leaving(Some(member))?;
         let reports = self.run_rounds(None, Some(member)).await;
-        let mut of_voters = reports.iter().filter(|(id, _)| self.cluster.is_lasting(**id));
+        let mut voter_reports = reports.iter().filter(|(id, _)| self.cluster.is_lasting(**id));
         let has_room = !self.cluster.is_lasting(member) || self.placement().unplaced_bytes == 0;
         if has_room
             && self.leaving_member() == Some(member)
-            && of_voters.any(|(_, report)| !report.has_failed && report.at_stake == 0)
+            && voter_reports.any(|(_, report)| !report.has_failed && report.at_stake == 0)
         {
             return Ok(());
         }
@@ -86,11 +86,13 @@ impl Replicator {
         )))
     }
 
-    /// Fails if a member other than `leaving` is already being removed. Two members that leave concurrently could each count on the other's
+    /// Fails if a member other than `leaving_member` is already being removed. Two members that leave concurrently could each count on the other's
     /// replica, and so lose a file.
-    fn require_no_other_leaving(&self, leaving: Option<u64>) -> Result<(), KeepError> {
-        let both = leaving.filter(|id| *id != NO_MEMBER).zip(self.leaving_member());
-        if both.is_some_and(|(id, other)| id != other && self.cluster.member(other).is_some()) {
+    fn require_no_other_leaving(&self, leaving_member: Option<u64>) -> Result<(), KeepError> {
+        let leaving_pair = leaving_member.filter(|id| *id != NO_MEMBER).zip(self.leaving_member());
+        if leaving_pair
+            .is_some_and(|(id, other)| id != other && self.cluster.member(other).is_some())
+        {
             return Err(KeepError::Busy(
                 "another member is being removed; try again when that has ended",
             ));
@@ -99,31 +101,32 @@ impl Replicator {
     }
 
     /// Runs replication passes on all reachable members, in rounds, until there is no more progress. `names` restricts the passes to some
-    /// kept artifacts or leases, and `leaving` is a member to move replicas away from. Returns the last round's reports, by member ID.
+    /// kept artifacts or leases, and `leaving_member` is a member to move replicas away from. Returns the last round's reports, by member ID.
     pub(in crate::keep) async fn run_rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,
-        leaving: Option<u64>,
+        leaving_member: Option<u64>,
     ) -> BTreeMap<u64, PassReport> {
         let mut reports = BTreeMap::new();
-        let mut idle = 0;
+        let mut idle_rounds = 0;
         for _ in 0..MAX_ROUNDS {
-            let number = getrandom::u64().unwrap_or_default();
+            let pass_id = getrandom::u64().unwrap_or_default();
             let mut members = self.other_members();
             members.push(self.cluster.id());
             reports.clear();
             // Also poll the members that have finished, because each poll restarts the timer that excludes the leaving member from replica
             // assignment.
             while members.iter().any(|id| !reports.contains_key(id)) {
-                let asked = members.drain(..).map(|id| async move {
+                let calls = members.drain(..).map(|id| async move {
                     let names = names.map(<[_]>::to_vec);
                     let report = if id == self.cluster.id() {
-                        let report = self.poll_pass(number, names, leaving).await;
+                        let report = self.poll_pass(pass_id, names, leaving_member).await;
                         report
                             .inspect_err(|error| tracing::debug!(%error, "the local pass failed"))
                             .ok()?
                     } else {
-                        let call = MemberCall::Pass { number, names, leaving };
+                        let call =
+                            MemberCall::Pass { number: pass_id, names, leaving: leaving_member };
                         let MemberAnswer::Pass(report) = ask(&*self.cluster, id, call).await?
                         else {
                             return None;
@@ -132,14 +135,16 @@ impl Replicator {
                     };
                     Some((id, report))
                 });
-                for (id, report) in join_all(asked).await.into_iter().flatten() {
+                for (id, report) in join_all(calls).await.into_iter().flatten() {
                     members.push(id);
                     reports.extend(report.map(|report| (id, report)));
                 }
             }
             if !reports.values().any(|report| report.has_changed) {
-                idle += 1;
-                if idle == MAX_IDLE_ROUNDS || !reports.values().any(|report| report.is_unsettled) {
+                idle_rounds += 1;
+                if idle_rounds == MAX_IDLE_ROUNDS
+                    || !reports.values().any(|report| report.is_unsettled)
+                {
                     break;
                 }
                 sleep(IDLE_ROUND_DELAY).await;
@@ -148,28 +153,28 @@ impl Replicator {
         reports
     }
 
-    /// Starts the replication pass with the ID `number` unless it has already started, and waits up to [`POLL_TIMEOUT`] for its report.
+    /// Starts the replication pass with the ID `pass_id` unless it has already started, and waits up to [`POLL_TIMEOUT`] for its report.
     /// Returns `None` if the pass is still running.
     pub(in crate::keep) async fn poll_pass(
         self: &Arc<Self>,
-        number: u64,
+        pass_id: u64,
         names: Option<Vec<String>>,
-        leaving: Option<u64>,
+        leaving_member: Option<u64>,
     ) -> Result<Option<PassReport>, KeepError> {
-        self.require_no_other_leaving(leaving)?;
-        let mut report = {
+        self.require_no_other_leaving(leaving_member)?;
+        let mut report_receiver = {
             let mut state = self.state.lock();
             state.last_poll = Some(Instant::now());
-            if let Some(id) = leaving {
-                state.leaving = (id != NO_MEMBER).then(|| (id, Instant::now()));
+            if let Some(id) = leaving_member {
+                state.leaving_member = (id != NO_MEMBER).then(|| (id, Instant::now()));
             }
-            if state.passes.len() >= MAX_CONCURRENT_PASSES && !state.passes.contains_key(&number) {
+            if state.passes.len() >= MAX_CONCURRENT_PASSES && !state.passes.contains_key(&pass_id) {
                 state.passes.retain(|_, receiver| receiver.has_changed().is_ok());
                 if state.passes.len() >= MAX_CONCURRENT_PASSES {
                     return Err(KeepError::Busy("too many keeps are being made; try again"));
                 }
             }
-            let begin = || {
+            let start_pass = || {
                 let (sender, receiver) = watch::channel(None);
                 let replicator = self.clone();
                 tokio::spawn(async move {
@@ -180,10 +185,10 @@ impl Replicator {
                 });
                 receiver
             };
-            state.passes.entry(number).or_insert_with(begin).clone()
+            state.passes.entry(pass_id).or_insert_with(start_pass).clone()
         };
-        match timeout(POLL_TIMEOUT, report.wait_for(Option::is_some)).await {
-            Ok(Ok(done)) => Ok(*done),
+        match timeout(POLL_TIMEOUT, report_receiver.wait_for(Option::is_some)).await {
+            Ok(Ok(pass_report)) => Ok(*pass_report),
             Ok(Err(_)) => Err(KeepError::STOPPING),
             Err(_) => Ok(None),
         }

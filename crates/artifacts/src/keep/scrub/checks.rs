@@ -31,43 +31,43 @@ impl CheckLog {
     pub(super) async fn open(path: PathBuf) -> Self {
         let bytes = fs::read(&path).await.unwrap_or_default();
         let (records, rest) = bytes.as_chunks::<RECORD_BYTES>();
-        let times = records.iter().filter_map(decode).collect();
+        let check_times = records.iter().filter_map(decode).collect();
         let saved_bytes = Some(bytes.len()).filter(|len| *len > 0 && rest.is_empty());
-        Self { path, times, unsaved: Vec::new(), saved_bytes, has_warned: false }
+        Self { path, times: check_times, unsaved: Vec::new(), saved_bytes, has_warned: false }
     }
 
-    pub(super) fn time_of(&self, copy: u64) -> Option<u32> {
-        self.times.get(&copy).copied()
+    pub(super) fn time_of(&self, copy_id: u64) -> Option<u32> {
+        self.times.get(&copy_id).copied()
     }
 
     pub(super) fn oldest(&self) -> Option<u32> {
         self.times.values().copied().min()
     }
 
-    pub(super) fn record(&mut self, copy: u64, time: u32) {
-        self.times.insert(copy, time);
-        self.unsaved.extend(encode(copy, time));
+    pub(super) fn record(&mut self, copy_id: u64, checked_at: u32) {
+        self.times.insert(copy_id, checked_at);
+        self.unsaved.extend(encode(copy_id, checked_at));
     }
 
-    /// Removes the check times of all stored copies whose IDs are not in `copies`.
-    pub(super) fn retain(&mut self, copies: &HashSet<u64>) {
-        self.times.retain(|copy, _| copies.contains(copy));
+    /// Removes the check times of all stored copies whose IDs are not in `copy_ids`.
+    pub(super) fn retain(&mut self, copy_ids: &HashSet<u64>) {
+        self.times.retain(|copy_id, _| copy_ids.contains(copy_id));
     }
 
     /// Appends the unsaved check times to the log file, or rewrites the file once most of its records are outdated. Cancel-safe.
     pub(super) async fn save(&mut self) {
-        let has_failed = self.saved_bytes.is_none() && !self.times.is_empty();
-        if self.unsaved.is_empty() && !has_failed {
+        let needs_rewrite = self.saved_bytes.is_none() && !self.times.is_empty();
+        if self.unsaved.is_empty() && !needs_rewrite {
             return;
         }
         let records = std::mem::take(&mut self.unsaved);
         let needed_bytes = self.times.len() * RECORD_BYTES;
-        let longer = self.saved_bytes.take().map(|bytes| bytes + records.len());
-        let saved = match longer.filter(|bytes| *bytes <= 2 * needed_bytes) {
+        let len_after_append = self.saved_bytes.take().map(|bytes| bytes + records.len());
+        let result = match len_after_append.filter(|bytes| *bytes <= 2 * needed_bytes) {
             Some(bytes) => self.append(&records).await.map(|()| bytes),
             None => self.replace().await.map(|()| needed_bytes),
         };
-        match saved {
+        match result {
             Ok(bytes) => self.saved_bytes = Some(bytes),
             Err(_) if self.has_warned => {}
             Err(error) => {
@@ -85,19 +85,20 @@ impl CheckLog {
     }
 
     async fn replace(&self) -> io::Result<()> {
-        let records = self.times.iter().flat_map(|(copy, time)| encode(*copy, *time));
-        let temporary = self.path.with_extension("new");
-        if let Err(error) = fs::write(&temporary, records.collect::<Vec<u8>>()).await {
+        let records =
+            self.times.iter().flat_map(|(copy_id, checked_at)| encode(*copy_id, *checked_at));
+        let temp_path = self.path.with_extension("new");
+        if let Err(error) = fs::write(&temp_path, records.collect::<Vec<u8>>()).await {
             // Remove the partial file. If the disk is full, it would occupy the data folder's last free space.
-            drop(fs::remove_file(temporary).await);
+            drop(fs::remove_file(temp_path).await);
             return Err(error);
         }
-        fs::rename(temporary, &self.path).await
+        fs::rename(temp_path, &self.path).await
     }
 }
 
-fn encode(copy: u64, time: u32) -> impl Iterator<Item = u8> {
-    copy.to_le_bytes().into_iter().chain(time.to_le_bytes())
+fn encode(copy_id: u64, checked_at: u32) -> impl Iterator<Item = u8> {
+    copy_id.to_le_bytes().into_iter().chain(checked_at.to_le_bytes())
 }
 
 fn decode(record: &[u8; RECORD_BYTES]) -> Option<(u64, u32)> {

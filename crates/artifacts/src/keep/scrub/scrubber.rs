@@ -106,15 +106,18 @@ impl Scrubber {
         &self,
         stems: impl Iterator<Item = Text>,
     ) -> Result<Duration, CacheError> {
-        let began = Instant::now();
-        let surveyed = self.find_due_stems(stems).await;
-        let listing = began.elapsed();
+        let started_at = Instant::now();
+        let scan_result = self.find_due_stems(stems).await;
+        let listing_time = started_at.elapsed();
         let is_unchecked = |stem: Option<&DueStem>| stem.is_some_and(|stem| stem.0.is_none());
-        self.update_oldest(surveyed.as_ref().map_or(true, |due| is_unchecked(due.first()))).await;
-        let mut due = surveyed?.into_iter();
+        self.update_oldest(
+            scan_result.as_ref().map_or(true, |due_stems| is_unchecked(due_stems.first())),
+        )
+        .await;
+        let mut due_stems = scan_result?.into_iter();
         let mut round = Round::new(&self.storage);
-        while began.elapsed() < listing + MAX_ROUND_TIME
-            && let Some((_, stem)) = due.next()
+        while started_at.elapsed() < listing_time + MAX_ROUND_TIME
+            && let Some((_, stem)) = due_stems.next()
         {
             self.verify_due(&stem, &mut round).await?;
         }
@@ -125,12 +128,14 @@ impl Scrubber {
             }
         }
         self.lock_log().await.save().await;
-        self.update_oldest(is_unchecked(due.as_slice().first()) || !round.unreadable.is_empty())
-            .await;
-        Ok(listing)
+        self.update_oldest(
+            is_unchecked(due_stems.as_slice().first()) || !round.unreadable.is_empty(),
+        )
+        .await;
+        Ok(listing_time)
     }
 
-    /// Verifies the objects under the key prefix `stem` at full speed, starting at `from`. If that takes more than a few seconds, returns
+    /// Verifies the objects under the key prefix `stem` at full speed, starting at `cursor`. If that takes more than a few seconds, returns
     /// early with a cursor. Cancel-safe.
     ///
     /// # Errors
@@ -138,22 +143,23 @@ impl Scrubber {
     pub(in crate::keep) async fn verify_stem(
         &self,
         stem: &str,
-        from: Option<ReadBackCursor>,
+        cursor: Option<ReadBackCursor>,
     ) -> Result<ReadBackReport, CacheError> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut report = ReadBackReport::default();
         let mut retries = 0;
-        let mut keys = StemKeys::new(stem, from.as_ref().map(|from| from.key.clone()));
+        let mut keys = StemKeys::new(stem, cursor.as_ref().map(|cursor| cursor.key.clone()));
         while let Some(key) = keys.next(&self.storage).await? {
             for mut object in repeat_with(|| self.object(&key)).take(MAX_VERIFY_ATTEMPTS).flatten()
             {
-                let copy = object.copy_id();
-                if let Some(from) = from.as_ref().filter(|from| from.copy == copy) {
-                    object.seek(from.offset);
+                let copy_id = object.copy_id();
+                if let Some(cursor) = cursor.as_ref().filter(|cursor| cursor.copy == copy_id) {
+                    object.seek(cursor.offset);
                 }
                 while let Some(offset) = object.position() {
-                    if began.elapsed() >= MAX_REQUEST_TIME && report.bytes > 0 {
-                        report.next = Some(ReadBackCursor { key: key.clone(), copy, offset });
+                    if started_at.elapsed() >= MAX_REQUEST_TIME && report.bytes > 0 {
+                        report.next =
+                            Some(ReadBackCursor { key: key.clone(), copy: copy_id, offset });
                         return Ok(report);
                     }
                     let mut outcome = self.step(&mut object).await;
@@ -186,20 +192,23 @@ impl Scrubber {
         if responses.is_kept_anywhere(stem) && !responses.is_kept(stem) {
             return Ok(LastCheck::Absent);
         }
-        let mut of_slices = LastCheck::Absent;
-        let mut of_responses = LastCheck::Absent;
+        let mut oldest_slice = LastCheck::Absent;
+        let mut oldest_response = LastCheck::Absent;
         let mut keys = StemKeys::new(stem, None);
         while let Some(key) = keys.next(&self.storage).await? {
-            let parsed = ResponseKey::parse(&key);
-            let Some(object) = self.object(&key).filter(|_| parsed.form != KeyForm::Name) else {
+            let parsed_key = ResponseKey::parse(&key);
+            let Some(object) = self.object(&key).filter(|_| parsed_key.form != KeyForm::Name)
+            else {
                 continue;
             };
-            let copy = object.copy_id();
-            let time = self.lock_log().await.time_of(copy).max(self.unkept_checks.get(&copy));
-            let oldest = if parsed.is_slice() { &mut of_slices } else { &mut of_responses };
-            *oldest = time.map_or(LastCheck::Never, LastCheck::At).min(*oldest);
+            let copy_id = object.copy_id();
+            let checked_at =
+                self.lock_log().await.time_of(copy_id).max(self.unkept_checks.get(&copy_id));
+            let oldest =
+                if parsed_key.is_slice() { &mut oldest_slice } else { &mut oldest_response };
+            *oldest = checked_at.map_or(LastCheck::Never, LastCheck::At).min(*oldest);
         }
-        Ok(if of_slices == LastCheck::Absent { of_responses } else { of_slices })
+        Ok(if oldest_slice == LastCheck::Absent { oldest_response } else { oldest_slice })
     }
 
     /// Returns the stems (key prefixes) that have objects due for verification, the most overdue first.
@@ -207,34 +216,34 @@ impl Scrubber {
         &self,
         stems: impl Iterator<Item = Text>,
     ) -> Result<Vec<DueStem>, CacheError> {
-        let mut copies = HashSet::new();
-        let mut due = Vec::new();
+        let mut copy_ids = HashSet::new();
+        let mut due_stems = Vec::new();
         for stem in stems {
             let mut keys = StemKeys::new(&stem, None);
-            let mut oldest = None;
+            let mut oldest_check = None;
             while let Some(key) = keys.next(&self.storage).await? {
-                let Some(copy) = self.kept_object(&key).map(|kept| kept.copy_id()) else {
+                let Some(copy_id) = self.kept_object(&key).map(|object| object.copy_id()) else {
                     continue;
                 };
-                let checked = self.lock_log().await.time_of(copy);
-                if copies.insert(copy) && is_due(checked, now_secs()) {
-                    oldest = oldest.into_iter().chain([checked]).min();
+                let checked_at = self.lock_log().await.time_of(copy_id);
+                if copy_ids.insert(copy_id) && is_due(checked_at, now_secs()) {
+                    oldest_check = oldest_check.into_iter().chain([checked_at]).min();
                 }
             }
-            due.extend(oldest.map(|checked| (checked, stem)));
+            due_stems.extend(oldest_check.map(|checked_at| (checked_at, stem)));
             tokio::task::consume_budget().await;
         }
-        self.lock_log().await.retain(&copies);
-        due.sort_by_key(|(checked, _)| *checked);
-        Ok(due)
+        self.lock_log().await.retain(&copy_ids);
+        due_stems.sort_by_key(|(checked_at, _)| *checked_at);
+        Ok(due_stems)
     }
 
     async fn verify_due(&self, stem: &str, round: &mut Round) -> Result<(), CacheError> {
         let mut keys = StemKeys::new(stem, None);
         while let Some(key) = keys.next(&self.storage).await? {
             let Some(object) = self.kept_object(&key) else { continue };
-            let checked = self.lock_log().await.time_of(object.copy_id());
-            if is_due(checked, now_secs()) {
+            let checked_at = self.lock_log().await.time_of(object.copy_id());
+            if is_due(checked_at, now_secs()) {
                 self.verify_throttled(object, round).await?;
             }
             if round.saved.elapsed() >= SAVE_INTERVAL {
@@ -251,16 +260,16 @@ impl Scrubber {
         round: &mut Round,
     ) -> Result<(), CacheError> {
         while object.position().is_some() {
-            let began = Instant::now();
+            let started_at = Instant::now();
             let outcome = self.step(&mut object).await;
             let bytes = if let Ok(StepOutcome::Sound(bytes)) = outcome { bytes } else { 0 };
-            let rest = round.pace.delay_after_read(
-                began.elapsed(),
+            let delay = round.pace.delay_after_read(
+                started_at.elapsed(),
                 bytes,
                 round.has_clients(&self.storage),
             );
-            if !rest.is_zero() {
-                sleep(rest).await;
+            if !delay.is_zero() {
+                sleep(delay).await;
             }
             match outcome {
                 Ok(StepOutcome::Sound(_)) => {}
@@ -304,11 +313,11 @@ impl Scrubber {
     }
 
     async fn update_oldest(&self, has_unchecked: bool) {
-        let checked = self.lock_log().await.oldest();
-        let mut oldest = self.oldest.lock();
+        let checked_at = self.lock_log().await.oldest();
+        let mut oldest_check = self.oldest.lock();
         let unchecked_since =
-            has_unchecked.then(|| oldest.unchecked_since.unwrap_or_else(now_secs));
-        *oldest = OldestCheck { checked, unchecked_since };
+            has_unchecked.then(|| oldest_check.unchecked_since.unwrap_or_else(now_secs));
+        *oldest_check = OldestCheck { checked: checked_at, unchecked_since };
     }
 
     async fn lock_log(&self) -> MutexGuard<'_, CheckLog> {
@@ -319,8 +328,8 @@ impl Scrubber {
 
 impl Round {
     fn new(storage: &KeepStorage) -> Self {
-        let disks = u32::try_from(storage.disks.each().count()).unwrap_or(u32::MAX);
-        let pace = ScrubPace { kept_bytes: storage.disks.kept_bytes(), disks };
+        let disk_count = u32::try_from(storage.disks.each().count()).unwrap_or(u32::MAX);
+        let pace = ScrubPace { kept_bytes: storage.disks.kept_bytes(), disk_count };
         let now = Instant::now();
         Self {
             pace,
@@ -353,19 +362,19 @@ struct StemKeys {
 }
 
 impl StemKeys {
-    /// Creates an iterator that starts at the key `first`, or at `stem` if `first` is `None`.
-    fn new(stem: &str, first: Option<String>) -> Self {
-        let first = first.unwrap_or_else(|| stem.to_owned());
+    /// Creates an iterator that starts at the key `first_key`, or at `stem` if `first_key` is `None`.
+    fn new(stem: &str, first_key: Option<String>) -> Self {
+        let first_key = first_key.unwrap_or_else(|| stem.to_owned());
         Self {
             prefix: format!("{stem}#"),
-            listed: vec![first.clone()].into_iter(),
-            last: Some(first),
+            listed: vec![first_key.clone()].into_iter(),
+            last: Some(first_key),
         }
     }
 
     async fn next(&mut self, storage: &KeepStorage) -> Result<Option<String>, CacheError> {
-        if let Some(last) = self.last.take_if(|_| self.listed.len() == 0) {
-            let after = Some(&*last).filter(|last| last.starts_with(&self.prefix));
+        if let Some(cursor) = self.last.take_if(|_| self.listed.len() == 0) {
+            let after = Some(&*cursor).filter(|cursor| cursor.starts_with(&self.prefix));
             let keys = storage.sorted_keys(&self.prefix, after, KEYS_PER_PAGE).await?;
             self.last = keys.last().filter(|_| keys.len() == KEYS_PER_PAGE).cloned();
             self.listed = keys.into_iter();

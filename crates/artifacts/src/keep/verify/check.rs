@@ -18,11 +18,11 @@ const MAX_PARTS_PER_CALL: usize = 1024;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StemCheck {
     /// The members whose replicas were damaged.
-    pub(crate) damaged: BTreeSet<u64>,
+    pub(crate) damaged_members: BTreeSet<u64>,
     /// The reachable members whose replicas could not be checked, each with the error.
     pub(crate) failures: BTreeMap<u64, CallError>,
     /// Whether a body failed its digest check but was not dropped, because some of its slices may be intact and needed.
-    pub(crate) is_wrong: bool,
+    pub(crate) has_digest_mismatch: bool,
     /// Whether data is missing: no member has a response at all, or some slice is stored on no member.
     pub(crate) has_gaps: bool,
     /// Whether a reachable voter is missing a replica that is assigned to it.
@@ -32,9 +32,9 @@ pub(crate) struct StemCheck {
 impl StemCheck {
     /// Whether every replica could be checked, and no damaged or missing data was found.
     pub(crate) fn is_clean(&self) -> bool {
-        self.damaged.is_empty()
+        self.damaged_members.is_empty()
             && self.failures.is_empty()
-            && !self.is_wrong
+            && !self.has_digest_mismatch
             && !self.has_gaps
             && !self.lacks_replicas
     }
@@ -58,7 +58,9 @@ impl Keeps {
         let mut check = StemCheck::default();
         for (member, outcome) in members.into_iter().zip(outcomes) {
             match outcome {
-                Ok(damaged) => check.damaged.extend((damaged > 0).then_some(member)),
+                Ok(damaged_count) => {
+                    check.damaged_members.extend((damaged_count > 0).then_some(member))
+                }
                 Err(error) => drop(check.failures.insert(member, error)),
             }
         }
@@ -78,9 +80,9 @@ impl Keeps {
         let versions = census.versions();
         check.has_gaps = versions.is_empty() || !versions.iter().all(is_whole);
         check.lacks_replicas = self
-            .replicas
+            .replicator
             .as_ref()
-            .is_some_and(|replicas| census.lacks_replicas(stem, &replicas.placement()));
+            .is_some_and(|replicator| census.lacks_replicas(stem, &replicator.placement()));
         let lacks_member =
             self.cluster().is_some_and(|cluster| cluster.members().len() > census.0.len());
         for mut sources in versions {
@@ -91,15 +93,15 @@ impl Keeps {
                 progress: &|bytes| progress(len.midpoint(bytes)),
             };
             let findings = digests::compare(&reader, &sources).await;
-            self.drop_corrupt_parts(&sources, &findings.wrong_parts).await;
-            check.is_wrong |= findings.is_undecided;
-            check.damaged.extend(findings.wrong_parts.keys());
-            for member in findings.unreadable {
+            self.drop_corrupt_parts(&sources, &findings.corrupt_parts).await;
+            check.has_digest_mismatch |= findings.is_inconclusive;
+            check.damaged_members.extend(findings.corrupt_parts.keys());
+            for member in findings.unreadable_members {
                 check.failures.entry(member).or_insert("its copy cannot be read".into());
             }
         }
-        let answering = self.reachable_members();
-        for member in answering.iter().filter(|member| !census.0.contains_key(member)) {
+        let reachable_members = self.reachable_members();
+        for member in reachable_members.iter().filter(|member| !census.0.contains_key(member)) {
             check.failures.entry(*member).or_insert("it cannot tell what it holds now".into());
         }
         check
@@ -111,9 +113,9 @@ impl Keeps {
     pub fn last_checks<'a>(&'a self, stems: &'a [String]) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(async move {
             let mut members = self.reachable_members();
-            let mut all = Vec::new();
+            let mut check_times_ms = Vec::new();
             for stems in split_into_batches(stems) {
-                let ask = |member| async move {
+                let call_member = |member| async move {
                     (
                         member,
                         self.call(member, MemberCall::LastChecks(stems.to_vec()), ANSWER_TIMEOUT)
@@ -121,21 +123,21 @@ impl Keeps {
                     )
                 };
                 let mut oldest = vec![LastCheck::Absent; stems.len()];
-                for (member, answer) in
-                    join_all(std::mem::take(&mut members).into_iter().map(ask)).await
+                for (member, response) in
+                    join_all(std::mem::take(&mut members).into_iter().map(call_member)).await
                 {
-                    let Ok(MemberAnswer::LastChecks(checks)) = answer else { continue };
+                    let Ok(MemberAnswer::LastChecks(checks)) = response else { continue };
                     members.push(member);
                     for (oldest, check) in oldest.iter_mut().zip(checks) {
                         *oldest = check.min(*oldest);
                     }
                 }
-                all.extend(oldest.into_iter().map(|check| match check {
+                check_times_ms.extend(oldest.into_iter().map(|check| match check {
                     LastCheck::At(seconds) => Some(u64::from(seconds) * 1000),
                     LastCheck::Never | LastCheck::Absent => None,
                 }));
             }
-            all
+            check_times_ms
         })
     }
 
@@ -146,21 +148,21 @@ impl Keeps {
         stem: &str,
         progress: &ReadProgress<'_>,
     ) -> Result<u64, CallError> {
-        let mut from = None;
+        let mut cursor = None;
         let mut bytes = 0;
-        let mut damaged = 0;
+        let mut damaged_count = 0;
         loop {
-            let call = MemberCall::ReadBack { stem: stem.to_owned(), from };
+            let call = MemberCall::ReadBack { stem: stem.to_owned(), from: cursor };
             let MemberAnswer::ReadBack(report) = self.call(member, call, ANSWER_TIMEOUT).await?
             else {
                 return Err("it has answered another call".into());
             };
             bytes += report.bytes;
-            damaged += report.damaged;
+            damaged_count += report.damaged;
             progress(bytes);
-            from = report.next;
-            if from.is_none() {
-                return Ok(damaged);
+            cursor = report.next;
+            if cursor.is_none() {
+                return Ok(damaged_count);
             }
         }
     }
@@ -168,7 +170,7 @@ impl Keeps {
     /// Lists the replicas that this node and the reachable members have under the key prefix `stem`.
     pub(in crate::keep) async fn take_census(&self, stem: &str) -> StemCensus {
         let stems = [stem.to_owned()];
-        if let Some(replicas) = &self.replicas {
+        if let Some(replicas) = &self.replicator {
             return replicas
                 .take_census(&mut replicas.other_members(), &stems)
                 .await
@@ -190,14 +192,14 @@ impl Keeps {
         StemCensus(responses.replicas(&stems).await.into_iter().flatten().map(holding).collect())
     }
 
-    /// Asks each member in `wrong_parts` to drop its corrupt slices. Ignores failures, because the next check finds those slices again.
+    /// Asks each member in `corrupt_parts` to drop its corrupt slices. Ignores failures, because the next check finds those slices again.
     async fn drop_corrupt_parts(
         &self,
         sources: &ReplicaSources<'_>,
-        wrong_parts: &BTreeMap<u64, Vec<u64>>,
+        corrupt_parts: &BTreeMap<u64, Vec<u64>>,
     ) {
         for &(member, replica) in sources {
-            let Some(parts) = wrong_parts.get(&member) else { continue };
+            let Some(parts) = corrupt_parts.get(&member) else { continue };
             tracing::error!(
                 key = &*redacted(replica.name().0),
                 member,

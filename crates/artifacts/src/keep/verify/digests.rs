@@ -32,10 +32,10 @@ pub(super) struct PartReader<'a> {
 /// members whose replica could not be read.
 #[derive(Debug, Default)]
 pub(super) struct DigestFindings {
-    pub(super) wrong_parts: BTreeMap<u64, Vec<u64>>,
-    pub(super) unreadable: BTreeSet<u64>,
+    pub(super) corrupt_parts: BTreeMap<u64, Vec<u64>>,
+    pub(super) unreadable_members: BTreeSet<u64>,
     /// Whether the body failed its digest check, but the corrupt slices could not be identified with certainty.
-    pub(super) is_undecided: bool,
+    pub(super) is_inconclusive: bool,
 }
 
 /// The result of reading and hashing a whole body once.
@@ -43,7 +43,7 @@ pub(super) struct DigestFindings {
 struct BodyReading {
     /// For each slice, the ID of the member that sent it, and the slice's fingerprint.
     parts: Vec<(u64, Fingerprint)>,
-    has_digest: bool,
+    matches_digest: bool,
 }
 
 /// Verifies the replicas of a body against the expected digest. After a mismatch, rereads the body preferring the next member in `sources`,
@@ -54,35 +54,37 @@ pub(super) async fn compare(
 ) -> DigestFindings {
     let mut findings = DigestFindings::default();
     let Some(hasher) = sources[0].1.hasher().filter(|_| is_whole(sources)) else { return findings };
-    let mut order = sources.clone();
-    let mut wrong_readings = Vec::new();
+    let mut ordered_sources = sources.clone();
+    let mut mismatched_reads = Vec::new();
     for _ in sources {
-        match reader.read_body(&order, hasher.clone()).await {
-            Ok(reading) if reading.has_digest => {
+        match reader.read_body(&ordered_sources, hasher.clone()).await {
+            Ok(reading) if reading.matches_digest => {
                 return reader.compare_parts(sources, &reading).await;
             }
-            Ok(reading) => wrong_readings.push(reading),
-            Err(member) => drop(findings.unreadable.insert(member)),
+            Ok(reading) => mismatched_reads.push(reading),
+            Err(member) => drop(findings.unreadable_members.insert(member)),
         }
-        order.rotate_left(1);
+        ordered_sources.rotate_left(1);
     }
-    let Some(first) = wrong_readings.first() else { return findings };
+    let Some(first_read) = mismatched_reads.first() else { return findings };
     // No read matched the digest. If a slice has differing copies, or may have one on a member that did not report, an untried combination
     // of copies could still match.
-    let has_other_parts = first.parts.len() > 1
+    let has_untried_copies = first_read.parts.len() > 1
         && (reader.lacks_member
-            || wrong_readings.iter().any(|other| !other.fingerprints().eq(first.fingerprints())));
+            || mismatched_reads
+                .iter()
+                .any(|other| !other.fingerprints().eq(first_read.fingerprints())));
     // Confirm the mismatch with a second read before reporting the replicas as corrupt. They may be the only copies, so a transient read
     // fault must not get them deleted.
-    if has_other_parts
-        || !findings.unreadable.is_empty()
-        || reader.read_body(sources, hasher).await.as_ref() != Ok(first)
+    if has_untried_copies
+        || !findings.unreadable_members.is_empty()
+        || reader.read_body(sources, hasher).await.as_ref() != Ok(first_read)
     {
-        return DigestFindings { is_undecided: true, ..findings };
+        return DigestFindings { is_inconclusive: true, ..findings };
     }
     for (member, replica) in sources {
         findings
-            .wrong_parts
+            .corrupt_parts
             .insert(*member, replica.parts().filter(|part| replica.has(*part)).collect());
     }
     findings
@@ -102,62 +104,62 @@ impl PartReader<'_> {
         sources: &ReplicaSources<'_>,
         hasher: Hasher,
     ) -> Result<BodyReading, u64> {
-        let (first, model) = sources[0];
-        let mut hasher = PartHasher { body: Some(hasher) };
+        let (first_member, first_replica) = sources[0];
+        let mut hasher = PartHasher { body_hasher: Some(hasher) };
         let mut parts = Vec::new();
         let mut read_bytes = 0;
-        for part in model.parts() {
+        for part in first_replica.parts() {
             let &(member, replica) =
-                sources.iter().find(|(_, replica)| replica.has(part)).ok_or(first)?;
-            let opened =
-                match self.keeps.replicas.as_ref().filter(|_| member != self.keeps.local_id()) {
-                    Some(replicas) => replicas.pull(member, replica.object(part)).await,
+                sources.iter().find(|(_, replica)| replica.has(part)).ok_or(first_member)?;
+            let stream =
+                match self.keeps.replicator.as_ref().filter(|_| member != self.keeps.local_id()) {
+                    Some(replicator) => replicator.pull(member, replica.object(part)).await,
                     None => self.keeps.storage().open_to_verify(&replica.object(part)).await,
                 };
-            let bytes = opened.ok_or(member)?.1.map(|piece| {
-                read_bytes += piece.len() as u64;
+            let bytes = stream.ok_or(member)?.1.map(|chunk| {
+                read_bytes += chunk.len() as u64;
                 (self.progress)(read_bytes);
-                piece
+                chunk
             });
             let fingerprint = hasher
                 .hash_part(bytes.boxed())
                 .await
-                .filter(|found| found.len == replica.part_len(part));
+                .filter(|actual| actual.len == replica.part_len(part));
             parts.push((member, fingerprint.ok_or(member)?));
         }
-        Ok(BodyReading { parts, has_digest: hasher.body.ok_or(first)?.matches() })
+        Ok(BodyReading { parts, matches_digest: hasher.body_hasher.ok_or(first_member)?.matches() })
     }
 
     async fn compare_parts(
         &self,
         sources: &ReplicaSources<'_>,
-        right: &BodyReading,
+        verified_read: &BodyReading,
     ) -> DigestFindings {
         let checks = sources
             .iter()
-            .map(|(member, replica)| self.find_corrupt_parts(*member, replica, right));
+            .map(|(member, replica)| self.find_corrupt_parts(*member, replica, verified_read));
         let outcomes = join_all(checks.collect::<Vec<_>>()).await;
         let mut findings = DigestFindings::default();
         for (&(member, _), parts) in sources.iter().zip(outcomes) {
             match parts {
                 Some(parts) if parts.is_empty() => {}
-                Some(parts) => drop(findings.wrong_parts.insert(member, parts)),
-                None => drop(findings.unreadable.insert(member)),
+                Some(parts) => drop(findings.corrupt_parts.insert(member, parts)),
+                None => drop(findings.unreadable_members.insert(member)),
             }
         }
         findings
     }
 
-    /// Returns the indices of the slices in a member's replica that differ from `right`, a read that matched the digest. Returns `None` if
+    /// Returns the indices of the slices in a member's replica that differ from `verified_read`, a read that matched the digest. Returns `None` if
     /// the member cannot read a slice.
     async fn find_corrupt_parts(
         &self,
         member: u64,
         replica: &Replica,
-        right: &BodyReading,
+        verified_read: &BodyReading,
     ) -> Option<Vec<u64>> {
-        let mut wrong = Vec::new();
-        for (part, (sender, expected)) in replica.parts().zip(&right.parts) {
+        let mut corrupt_parts = Vec::new();
+        for (part, (sender, expected)) in replica.parts().zip(&verified_read.parts) {
             if *sender == member || !replica.has(part) {
                 continue;
             }
@@ -168,12 +170,12 @@ impl PartReader<'_> {
                 .call(member, MemberCall::Fingerprint(replica.object(part)), timeout)
                 .await
             {
-                Ok(MemberAnswer::Fingerprint(Some(found))) if found.len == expected.len => {
-                    wrong.extend((found != *expected).then_some(part));
+                Ok(MemberAnswer::Fingerprint(Some(actual))) if actual.len == expected.len => {
+                    corrupt_parts.extend((actual != *expected).then_some(part));
                 }
                 _ => return None,
             }
         }
-        Some(wrong)
+        Some(corrupt_parts)
     }
 }

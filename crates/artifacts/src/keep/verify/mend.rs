@@ -9,17 +9,17 @@ use crate::keep::stored::stored_parts;
 use crate::keep::watch::refetch;
 
 impl Keeps {
-    /// Repairs kept files: refetches from the origin the files that no member has, and then restores missing replicas. `keeps` maps each
+    /// Repairs kept files: refetches from the origin the files that no member has, and then restores missing replicas. `files_by_keep` maps each
     /// keep's name to its files. Cancel-safe.
-    pub(crate) async fn repair(&self, keeps: &BTreeMap<String, Vec<File>>) {
+    pub(crate) async fn repair(&self, files_by_keep: &BTreeMap<String, Vec<File>>) {
         self.detect_unreachable().await;
-        let stems = keeps.values().flatten().flat_map(stored_parts).collect();
+        let stems = files_by_keep.values().flatten().flat_map(stored_parts).collect();
         refetch(self, stems, |_| true).await;
         self.wait_for_stores().await;
-        let Some(replicas) = &self.replicas else { return };
-        let names: Vec<_> = keeps.keys().cloned().collect();
+        let Some(replicator) = &self.replicator else { return };
+        let names: Vec<_> = files_by_keep.keys().cloned().collect();
         for names in split_into_batches(&names) {
-            replicas.run_rounds(Some(names), None).await;
+            replicator.run_rounds(Some(names), None).await;
         }
     }
 }

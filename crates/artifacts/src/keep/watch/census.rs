@@ -24,9 +24,9 @@ pub(super) struct ItemDamage {
     pub(super) name: Text,
     /// The lost files, each with a flag that says which part is missing: `true` for the blob (the body stored under its digest), `false`
     /// for the response stored under the file's URL.
-    pub(super) lost: Vec<(File, bool)>,
+    pub(super) lost_files: Vec<(File, bool)>,
     /// The files that no configured route serves any more. They may still be in the cache.
-    pub(super) unrouted: Vec<File>,
+    pub(super) unrouted_files: Vec<File>,
     /// Whether clients can still pull the whole item, because the lost responses can be served from its ledger record or from other
     /// responses.
     pub(super) is_complete: bool,
@@ -37,8 +37,8 @@ type NewTags = BTreeMap<Text, BTreeSet<Text>>;
 
 impl ItemDamage {
     pub(super) fn lost_stems(&self) -> impl Iterator<Item = StoredStem<'_>> {
-        self.lost.iter().flat_map(|(file, is_blob)| {
-            stored_parts(file).filter(|stored| stored.is_blob == *is_blob)
+        self.lost_files.iter().flat_map(|(file, is_blob)| {
+            stored_parts(file).filter(|stored_stem| stored_stem.is_blob == *is_blob)
         })
     }
 }
@@ -47,7 +47,7 @@ impl ItemDamage {
 /// date.
 pub(super) async fn scan_for_damage(
     keeps: &Keeps,
-    complete_among: &CompleteAmong<'_>,
+    filter_complete: &CompleteAmong<'_>,
     items: &ItemSelection,
 ) -> Option<BTreeMap<ItemId, ItemDamage>> {
     let is_in_doubt = keeps.storage().responses.doubt().is_some() || keeps.is_behind();
@@ -55,75 +55,83 @@ pub(super) async fn scan_for_damage(
         return None;
     }
     let routes = keeps.routes();
-    let mut damaged = BTreeMap::new();
-    let mut tags = NewTags::new();
-    let mut next = keeps.next_held_item(items, None);
-    while let Some(item) = next {
-        let damage = damage_of(keeps, &routes, &item, &mut tags).await?;
-        next = keeps.next_held_item(items, Some(&item.id));
-        if !damage.lost.is_empty() || !damage.unrouted.is_empty() {
-            damaged.insert(item.id, damage);
+    let mut damaged_items = BTreeMap::new();
+    let mut new_tags = NewTags::new();
+    let mut next_item = keeps.next_held_item(items, None);
+    while let Some(item) = next_item {
+        let damage = damage_of(keeps, &routes, &item, &mut new_tags).await?;
+        next_item = keeps.next_held_item(items, Some(&item.id));
+        if !damage.lost_files.is_empty() || !damage.unrouted_files.is_empty() {
+            damaged_items.insert(item.id, damage);
         }
     }
-    record_tags(keeps, tags).await;
-    let versions = damaged
+    record_tags(keeps, new_tags).await;
+    let versions = damaged_items
         .iter()
-        .filter(|(id, damage)| id.repository().is_some() && damage.unrouted.is_empty());
+        .filter(|(id, damage)| id.repository().is_some() && damage.unrouted_files.is_empty());
     let versions: Vec<_> = versions.map(|(id, _)| id.clone()).collect();
     if !versions.is_empty() {
-        for id in complete_among(versions).await {
-            damaged.entry(id).and_modify(|damage| damage.is_complete = true);
+        for id in filter_complete(versions).await {
+            damaged_items.entry(id).and_modify(|damage| damage.is_complete = true);
         }
     }
-    Some(damaged)
+    Some(damaged_items)
 }
 
 async fn damage_of(
     keeps: &Keeps,
     routes: &Routes,
     item: &HeldItem,
-    tags: &mut NewTags,
+    new_tags: &mut NewTags,
 ) -> Option<ItemDamage> {
     if *item.name == *DAMAGED_LEDGER {
         return Some(ItemDamage {
             name: item.name.clone(),
-            unrouted: item.files.clone(),
+            unrouted_files: item.files.clone(),
             ..ItemDamage::default()
         });
     }
-    let mut lost = Vec::new();
+    let mut lost_stems = Vec::new();
     let responses = &keeps.storage().responses;
     for files in item.files.chunks(MAX_CONCURRENT_READS) {
-        let parts: Vec<_> =
-            files.iter().flat_map(stored_parts).filter(|stored| keeps.owns(stored.stem)).collect();
-        let contents = join_all(parts.iter().map(|stored| responses.content_of(stored.stem))).await;
-        for (stored, content) in parts.into_iter().zip(contents) {
+        let parts: Vec<_> = files
+            .iter()
+            .flat_map(stored_parts)
+            .filter(|stored_stem| keeps.owns(stored_stem.stem))
+            .collect();
+        let contents =
+            join_all(parts.iter().map(|stored_stem| responses.content_of(stored_stem.stem))).await;
+        for (stored_stem, content) in parts.into_iter().zip(contents) {
             let content = content.ok()?;
-            let file = stored.file;
-            if !stored.is_stored_in(&content) {
-                lost.push(stored);
-            } else if !stored.is_blob
+            let file = stored_stem.file;
+            if !stored_stem.is_stored_in(&content) {
+                lost_stems.push(stored_stem);
+            } else if !stored_stem.is_blob
                 && !content
                     .tags
                     .iter()
                     .map(String::as_str)
                     .eq(file.purge_tags.iter().map(|tag| &**tag))
             {
-                tags.insert(file.key.clone(), content.tags.into_iter().map(Text::from).collect());
+                new_tags
+                    .insert(file.key.clone(), content.tags.into_iter().map(Text::from).collect());
             }
         }
         tokio::task::consume_budget().await;
     }
     if keeps.cluster().is_some() {
-        lost = keeps.lost_everywhere(lost).await;
+        lost_stems = keeps.lost_everywhere(lost_stems).await;
     }
     let is_unrouted = |file: &&File| {
         !file.url.is_empty() && keeps.owns(&file.key) && locate_file(routes, file).is_none()
     };
     Some(ItemDamage {
         name: item.name.clone(),
-        lost: lost.into_iter().map(|stored| (stored.file.clone(), stored.is_blob)).collect(),
-        unrouted: item.files.iter().filter(is_unrouted).cloned().collect(),
+        lost_files: lost_stems
+            .into_iter()
+            .map(|stored_stem| (stored_stem.file.clone(), stored_stem.is_blob))
+            .collect(),
+        unrouted_files: item.files.iter().filter(is_unrouted).cloned().collect(),
         is_complete: false,
     })
 }
@@ -140,8 +148,8 @@ async fn record_tags(keeps: &Keeps, tags: NewTags) {
 }
 
 pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
-    let mut next = keeps.next_held_item(&ItemSelection::All, None);
-    while let Some(item) = next {
+    let mut next_item = keeps.next_held_item(&ItemSelection::All, None);
+    while let Some(item) = next_item {
         let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
         for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
             if !keeps.members.is_importing(stem) {
@@ -149,6 +157,6 @@ pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
             }
             tokio::task::consume_budget().await;
         }
-        next = keeps.next_held_item(&ItemSelection::All, Some(&item.id));
+        next_item = keeps.next_held_item(&ItemSelection::All, Some(&item.id));
     }
 }

@@ -35,40 +35,40 @@ use super::service::Keeps;
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks kept files, reports and repairs losses, and moves replicas. Runs until the future is dropped.
-pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
-    let copy = &keeps.ledger.copy;
+pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteAmong<'_>) {
+    let ledger_copy = &keeps.ledger.copy;
     let mut plan =
         WatchPlan::new(Instant::now(), read_inputs(keeps), keeps.storage().disks.has_been_alone());
     let mut jobs = FuturesUnordered::new();
-    let mut refetching = None::<AbortHandle>;
+    let mut refetch_handle = None::<AbortHandle>;
     loop {
-        plan.observe(Instant::now(), read_inputs(keeps), copy.take_edited());
-        if let Some(refetching) = refetching.take_if(|_| plan.should_cancel_refetch()) {
-            refetching.abort();
+        plan.observe(Instant::now(), read_inputs(keeps), ledger_copy.take_edited());
+        if let Some(refetch_handle) = refetch_handle.take_if(|_| plan.should_cancel_refetch()) {
+            refetch_handle.abort();
         }
         for job in plan.start_due_jobs(Instant::now()) {
             let is_refetch = matches!(job, WatchJob::Refetch(..));
-            let (running, handle) = abortable(Box::pin(run_job(keeps, complete_among, job)));
+            let (job_future, handle) = abortable(Box::pin(run_job(keeps, filter_complete, job)));
             if is_refetch {
-                refetching = Some(handle);
+                refetch_handle = Some(handle);
             }
-            jobs.push(running);
+            jobs.push(job_future);
         }
         let is_idle = plan.is_idle_member(Instant::now());
         let pause = async {
             match () {
-                () if copy.protects_any() && !is_idle => sleep(POLL_INTERVAL).await,
+                () if ledger_copy.protects_any() && !is_idle => sleep(POLL_INTERVAL).await,
                 () if keeps.cluster().is_some() => {
                     sleep_until(next_check(IDLE_POLL_INTERVAL)).await;
                 }
-                () => copy.wait_until_protecting().await,
+                () => ledger_copy.wait_until_protecting().await,
             }
         };
         tokio::select! {
             Some(outcome) = jobs.next() => {
                 if plan.finish(Instant::now(), outcome.unwrap_or(JobOutcome::Cancelled)) {
                     let routes = keeps.routes();
-                    let losses = plan.damaged().filter_map(|(damage, is_unfetched)| report::loss_of(&routes, damage, is_unfetched));
+                    let losses = plan.damaged().filter_map(|(damage, has_refetch_failed)| report::loss_of(&routes, damage, has_refetch_failed));
                     keeps.members.losses.local.send_replace(Some(losses.collect()));
                 }
             }
@@ -77,27 +77,27 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     }
 }
 
-async fn run_job(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJob) -> JobOutcome {
-    let began = Instant::now();
+async fn run_job(keeps: &Keeps, filter_complete: &CompleteAmong<'_>, job: WatchJob) -> JobOutcome {
+    let started_at = Instant::now();
     match job {
         WatchJob::Census(items) => {
-            let damaged = census::scan_for_damage(keeps, complete_among, &items).await;
-            JobOutcome::Census { items, damaged, took: began.elapsed() }
+            let damaged = census::scan_for_damage(keeps, filter_complete, &items).await;
+            JobOutcome::Census { items, damaged, took: started_at.elapsed() }
         }
         WatchJob::Refetch(id, damage, attempts) => {
             JobOutcome::Refetch(id, refetch::attempt(keeps, &damage, attempts).await)
         }
         WatchJob::Replicate => {
             let mut listing = Duration::ZERO;
-            let report = match &keeps.replicas {
-                Some(replicas) => replicas.run_pass(None, &mut listing).await,
+            let report = match &keeps.replicator {
+                Some(replicator) => replicator.run_pass(None, &mut listing).await,
                 None => crate::cluster::PassReport::default(),
             };
             JobOutcome::Replicate { report, listing }
         }
         WatchJob::AskMembers => {
             let losses = keeps.members.losses_of_others().await;
-            *keeps.members.losses.of_others.lock() = losses;
+            *keeps.members.losses.remote.lock() = losses;
             JobOutcome::AskMembers
         }
         WatchJob::Scrub => {
@@ -106,11 +106,11 @@ async fn run_job(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJo
             if listing.is_ok() && keeps.cluster().is_none() {
                 census::drop_replaced_slices(keeps).await;
             }
-            let postponed =
+            let log_postponed =
                 |error: &_| tracing::debug!(%error, "some kept files are checked later");
             JobOutcome::Scrub {
-                listing: listing.inspect_err(postponed).ok(),
-                took: began.elapsed(),
+                listing: listing.inspect_err(log_postponed).ok(),
+                took: started_at.elapsed(),
             }
         }
         WatchJob::DropReplacedSlices => {
@@ -121,28 +121,28 @@ async fn run_job(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJo
 }
 
 fn read_inputs(keeps: &Keeps) -> WatchInputs {
-    let copy = &keeps.ledger.copy;
+    let ledger_copy = &keeps.ledger.copy;
     let disks = &keeps.storage().disks;
     let stats = disks.stats();
-    let replicas = keeps.replicas.as_ref();
-    let answering = keeps.cluster().filter(|cluster| cluster.may_serve()).map(|cluster| {
+    let replicator = keeps.replicator.as_ref();
+    let reachable_members = keeps.cluster().filter(|cluster| cluster.may_serve()).map(|cluster| {
         cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
     });
-    let surroundings = SiteConditions {
-        disks: disks.arrangement(),
-        faults: stats.checksum_failures + stats.io_errors,
-        routes: keeps.proxy().map(|proxy| Arc::as_ptr(&proxy.routes.load()).addr()),
-        answering,
-        voters: replicas.map(|replicas| replicas.voters()).unwrap_or_default(),
+    let conditions = SiteConditions {
+        disk_mask: disks.arrangement(),
+        fault_count: stats.checksum_failures + stats.io_errors,
+        routes_address: keeps.proxy().map(|proxy| Arc::as_ptr(&proxy.routes.load()).addr()),
+        reachable_members,
+        voters: replicator.map(|replicator| replicator.voters()).unwrap_or_default(),
     };
-    let change = (copy.read().number(), copy.revision.count());
+    let ledger_version = (ledger_copy.read().number(), ledger_copy.revision.count());
     WatchInputs {
-        surroundings,
-        change,
-        stores: stats.stores,
-        short_keeps: replicas.map_or(0, |replicas| replicas.shortages().len()),
-        is_member: replicas.is_some(),
-        protects_any: copy.protects_any(),
-        is_polled: replicas.is_some_and(|replicas| replicas.is_polled()),
+        conditions,
+        ledger_version,
+        store_count: stats.stores,
+        shortage_count: replicator.map_or(0, |replicator| replicator.shortages().len()),
+        is_member: replicator.is_some(),
+        protects_any: ledger_copy.protects_any(),
+        is_polled: replicator.is_some_and(|replicator| replicator.is_polled()),
     }
 }

@@ -41,12 +41,12 @@ const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(15);
 /// The state of the node that the watch loop can read without I/O.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WatchInputs {
-    pub(super) surroundings: SiteConditions,
+    pub(super) conditions: SiteConditions,
     /// A pair of counters that changes whenever the ledger does.
-    pub(super) change: (u64, u64),
+    pub(super) ledger_version: (u64, u64),
     /// Counts the objects that the cache has stored.
-    pub(super) stores: u64,
-    pub(super) short_keeps: usize,
+    pub(super) store_count: u64,
+    pub(super) shortage_count: usize,
     pub(super) is_member: bool,
     pub(super) protects_any: bool,
     /// Whether a command is currently requesting replication passes and waiting for their results.
@@ -58,12 +58,12 @@ pub(super) struct WatchInputs {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct SiteConditions {
     /// A number that changes whenever a disk is added or removed.
-    pub(super) disks: u64,
-    pub(super) faults: u64,
+    pub(super) disk_mask: u64,
+    pub(super) fault_count: u64,
     /// The memory address of the route table, used to detect a reload of the routes. `None` if the node has no proxy.
-    pub(super) routes: Option<usize>,
+    pub(super) routes_address: Option<usize>,
     /// The IDs of the reachable members. `None` if the node is standalone, or may itself be partitioned.
-    pub(super) answering: Option<Vec<u64>>,
+    pub(super) reachable_members: Option<Vec<u64>>,
     pub(super) voters: Vec<Voter>,
 }
 
@@ -106,34 +106,34 @@ pub(super) enum JobOutcome {
 
 #[derive(Debug)]
 pub(super) struct WatchPlan {
-    seen: WatchInputs,
-    census: Schedule,
+    inputs: WatchInputs,
+    scan_schedule: Schedule,
     /// The ledger items that the next scan for lost files must cover.
-    unsure: ItemSelection,
+    items_to_scan: ItemSelection,
     /// Whether the cache has stored objects since the last scan for lost files. If so, a lost file may have been stored again, so the next
     /// scan rechecks the ledger items that were incomplete.
     has_new_stores: bool,
-    damaged: BTreeMap<ItemId, Trouble>,
+    damaged_items: BTreeMap<ItemId, Trouble>,
     /// The retry queue for refetching damaged items, ordered by time. An entry is stale unless its time equals `next_attempt` in the item's
     /// [`Trouble`].
-    next_attempts: BTreeSet<(Instant, ItemId)>,
+    retry_queue: BTreeSet<(Instant, ItemId)>,
     /// The item whose lost files are being refetched, and a flag that is `true` if that refetch must be cancelled.
-    refetch: Option<(ItemId, bool)>,
+    running_refetch: Option<(ItemId, bool)>,
     /// The earliest time for a refetch, which is [`MEMBERS_SETTLE_TIME`] after the set of reachable members last changed.
-    settled: Instant,
+    refetch_not_before: Instant,
     /// When the ledger, disks, routes or members last changed.
-    last_change: Instant,
-    replicas: Schedule,
-    has_reason_to_replicate: bool,
-    replica_pause: Duration,
-    members: Schedule,
-    scrub: Schedule,
+    last_change_at: Instant,
+    pass_schedule: Schedule,
+    is_pass_triggered: bool,
+    pass_interval: Duration,
+    poll_schedule: Schedule,
+    scrub_schedule: Schedule,
     /// The backoff after a failed scrub round. It doubles up to [`MAX_ROUND_TIME`].
-    scrub_pause: Duration,
+    scrub_backoff: Duration,
     /// The value of [`SiteConditions::disks`] when obsolete body slices were last cleaned up. The cleanup runs again when that value
     /// changes, which means that a disk was added or removed.
-    tidied_disks: Option<u64>,
-    is_tidying: bool,
+    cleaned_disk_mask: Option<u64>,
+    is_cleaning_up: bool,
 }
 
 /// The time window for the next run of a periodic job.
@@ -154,84 +154,93 @@ struct Trouble {
 }
 
 impl WatchPlan {
-    pub(super) fn new(now: Instant, seen: WatchInputs, has_had_one_disk: bool) -> Self {
-        let at_once = Schedule { earliest: Some(now), latest: now };
+    pub(super) fn new(now: Instant, inputs: WatchInputs, has_had_one_disk: bool) -> Self {
+        let due_now = Schedule { earliest: Some(now), latest: now };
         // Scrub soon after startup only if the node already protects files. Files that arrive later are freshly written, so reading them
         // right away would only test the disk's own cache.
-        let first_scrub = now + if seen.protects_any { FIRST_SCRUB_DELAY } else { MAX_ROUND_TIME };
+        let first_scrub_at =
+            now + if inputs.protects_any { FIRST_SCRUB_DELAY } else { MAX_ROUND_TIME };
         Self {
-            scrub: Schedule { earliest: Some(now), latest: first_scrub },
-            scrub_pause: FIRST_SCRUB_DELAY,
-            tidied_disks: has_had_one_disk.then_some(seen.surroundings.disks),
-            settled: if seen.is_member { now + MEMBERS_SETTLE_TIME } else { now },
-            seen,
-            census: at_once,
-            unsure: ItemSelection::All,
+            scrub_schedule: Schedule { earliest: Some(now), latest: first_scrub_at },
+            scrub_backoff: FIRST_SCRUB_DELAY,
+            cleaned_disk_mask: has_had_one_disk.then_some(inputs.conditions.disk_mask),
+            refetch_not_before: if inputs.is_member { now + MEMBERS_SETTLE_TIME } else { now },
+            inputs,
+            scan_schedule: due_now,
+            items_to_scan: ItemSelection::All,
             has_new_stores: false,
-            damaged: BTreeMap::new(),
-            next_attempts: BTreeSet::new(),
-            refetch: None,
-            last_change: now,
-            replicas: at_once,
-            has_reason_to_replicate: false,
-            replica_pause: MIN_PASS_DELAY,
-            members: at_once,
-            is_tidying: false,
+            damaged_items: BTreeMap::new(),
+            retry_queue: BTreeSet::new(),
+            running_refetch: None,
+            last_change_at: now,
+            pass_schedule: due_now,
+            is_pass_triggered: false,
+            pass_interval: MIN_PASS_DELAY,
+            poll_schedule: due_now,
+            is_cleaning_up: false,
         }
     }
 
-    /// Updates the schedule from the node's current state. `edited` lists the ledger items that have changed since the last call.
-    pub(super) fn observe(&mut self, now: Instant, seen: WatchInputs, edited: ItemSelection) {
-        let earlier = std::mem::replace(&mut self.seen, seen);
-        let has_new_surroundings = earlier.surroundings != self.seen.surroundings;
-        let has_new_members = earlier.surroundings.answering != self.seen.surroundings.answering;
-        if let Some((id, is_cancelled)) = &mut self.refetch {
+    /// Updates the schedule from the node's current state. `edited_items` lists the ledger items that have changed since the last call.
+    pub(super) fn observe(
+        &mut self,
+        now: Instant,
+        inputs: WatchInputs,
+        edited_items: ItemSelection,
+    ) {
+        let previous_inputs = std::mem::replace(&mut self.inputs, inputs);
+        let has_new_conditions = previous_inputs.conditions != self.inputs.conditions;
+        let has_new_members = previous_inputs.conditions.reachable_members
+            != self.inputs.conditions.reachable_members;
+        if let Some((id, is_cancelled)) = &mut self.running_refetch {
             // Cancel the running refetch if the members or its item have changed. The change may be a purge, and the refetch must not store
             // a purged file again.
-            *is_cancelled |= has_new_members || edited.contains(id);
+            *is_cancelled |= has_new_members || edited_items.contains(id);
         }
-        if has_new_members || !edited.is_empty() {
-            for (id, trouble) in
-                self.damaged.iter_mut().filter(|(id, _)| has_new_members || edited.contains(id))
+        if has_new_members || !edited_items.is_empty() {
+            for (id, repair) in self
+                .damaged_items
+                .iter_mut()
+                .filter(|(id, _)| has_new_members || edited_items.contains(id))
             {
-                self.next_attempts.remove(&(trouble.next_attempt, id.clone()));
-                self.next_attempts.insert((now, id.clone()));
-                trouble.attempts.count = 0;
-                trouble.next_attempt = now;
+                self.retry_queue.remove(&(repair.next_attempt, id.clone()));
+                self.retry_queue.insert((now, id.clone()));
+                repair.attempts.count = 0;
+                repair.next_attempt = now;
             }
         }
         if has_new_members {
-            self.settled = now + MEMBERS_SETTLE_TIME;
+            self.refetch_not_before = now + MEMBERS_SETTLE_TIME;
         }
-        if has_new_surroundings || earlier.short_keeps != self.seen.short_keeps {
-            self.unsure = ItemSelection::All;
-        } else if earlier.stores != self.seen.stores {
+        if has_new_conditions || previous_inputs.shortage_count != self.inputs.shortage_count {
+            self.items_to_scan = ItemSelection::All;
+        } else if previous_inputs.store_count != self.inputs.store_count {
             self.has_new_stores = true;
         }
-        self.unsure.add(edited);
-        if has_new_surroundings || earlier.change != self.seen.change {
-            self.has_reason_to_replicate = true;
-            self.last_change = now;
-            self.members.latest = self.members.latest.min(now + MEMBER_POLL_INTERVAL);
+        self.items_to_scan.add(edited_items);
+        if has_new_conditions || previous_inputs.ledger_version != self.inputs.ledger_version {
+            self.is_pass_triggered = true;
+            self.last_change_at = now;
+            self.poll_schedule.latest = self.poll_schedule.latest.min(now + MEMBER_POLL_INTERVAL);
         }
-        if has_new_surroundings {
-            self.replicas.latest = self.replicas.latest.min(now);
+        if has_new_conditions {
+            self.pass_schedule.latest = self.pass_schedule.latest.min(now);
         }
     }
 
     /// Whether this node is a cluster member with no lost files, no missing replicas and no recent changes.
     pub(super) fn is_idle_member(&self, now: Instant) -> bool {
-        self.seen.is_member
-            && self.seen.short_keeps == 0
-            && self.damaged.is_empty()
-            && now >= self.last_change + MIN_PERIODIC_INTERVAL
+        self.inputs.is_member
+            && self.inputs.shortage_count == 0
+            && self.damaged_items.is_empty()
+            && now >= self.last_change_at + MIN_PERIODIC_INTERVAL
     }
 
     /// Lengthens the `interval` of a job that calls all members, to limit background traffic in a large cluster. Returns `interval`
     /// unchanged unless this member is idle.
     fn scale_interval(&self, now: Instant, interval: Duration) -> Duration {
-        let members = self.seen.surroundings.answering.as_ref().map_or(0, Vec::len);
-        let factor = members.saturating_sub(1).div_ceil(CALLS_PER_INTERVAL).max(1);
+        let member_count = self.inputs.conditions.reachable_members.as_ref().map_or(0, Vec::len);
+        let factor = member_count.saturating_sub(1).div_ceil(CALLS_PER_INTERVAL).max(1);
         if self.is_idle_member(now) {
             interval * u32::try_from(factor).unwrap_or(1)
         } else {
@@ -241,52 +250,54 @@ impl WatchPlan {
 
     /// Whether the running refetch must be cancelled, because its ledger item or the set of reachable members has changed.
     pub(super) fn should_cancel_refetch(&self) -> bool {
-        self.refetch.as_ref().is_some_and(|(_, is_cancelled)| *is_cancelled)
+        self.running_refetch.as_ref().is_some_and(|(_, is_cancelled)| *is_cancelled)
     }
 
     /// Returns the jobs to start now, and marks them as running.
     pub(super) fn start_due_jobs(&mut self, now: Instant) -> Vec<WatchJob> {
-        let WatchInputs { is_member, protects_any, is_polled, .. } = self.seen;
+        let WatchInputs { is_member, protects_any, is_polled, .. } = self.inputs;
         let mut jobs = Vec::new();
-        if protects_any && now >= self.census.latest && self.census.earliest.is_some() {
-            self.unsure = ItemSelection::All;
+        if protects_any && now >= self.scan_schedule.latest && self.scan_schedule.earliest.is_some()
+        {
+            self.items_to_scan = ItemSelection::All;
         }
-        if self.census.earliest.is_some_and(|earliest| now >= earliest)
+        if self.scan_schedule.earliest.is_some_and(|earliest| now >= earliest)
             && std::mem::take(&mut self.has_new_stores)
         {
-            let incomplete = self.damaged.iter().filter(|(_, trouble)| !trouble.damage.is_complete);
-            self.unsure.add(ItemSelection::Only(incomplete.map(|(id, _)| id.clone()).collect()));
+            let incomplete_items =
+                self.damaged_items.iter().filter(|(_, repair)| !repair.damage.is_complete);
+            self.items_to_scan
+                .add(ItemSelection::Only(incomplete_items.map(|(id, _)| id.clone()).collect()));
         }
-        let has_reason = !self.unsure.is_empty();
-        if (protects_any || !self.damaged.is_empty())
-            && has_reason
-            && self.census.begin_if_due(now, true)
+        let is_triggered = !self.items_to_scan.is_empty();
+        if (protects_any || !self.damaged_items.is_empty())
+            && is_triggered
+            && self.scan_schedule.begin_if_due(now, true)
         {
-            jobs.push(WatchJob::Census(std::mem::take(&mut self.unsure)));
+            jobs.push(WatchJob::Census(std::mem::take(&mut self.items_to_scan)));
         }
         jobs.extend(self.begin_refetch(now));
         // A change triggers no replication pass while an operator's command requests its own passes (`is_polled`), because that would
         // duplicate their work.
-        if is_member && self.replicas.begin_if_due(now, self.has_reason_to_replicate && !is_polled)
-        {
-            if std::mem::take(&mut self.has_reason_to_replicate) {
-                self.replica_pause = MIN_PASS_DELAY;
+        if is_member && self.pass_schedule.begin_if_due(now, self.is_pass_triggered && !is_polled) {
+            if std::mem::take(&mut self.is_pass_triggered) {
+                self.pass_interval = MIN_PASS_DELAY;
             }
             jobs.push(WatchJob::Replicate);
         }
-        if is_member && protects_any && self.members.begin_if_due(now, false) {
+        if is_member && protects_any && self.poll_schedule.begin_if_due(now, false) {
             jobs.push(WatchJob::AskMembers);
         }
-        if self.scrub.begin_if_due(now, false) {
+        if self.scrub_schedule.begin_if_due(now, false) {
             jobs.push(WatchJob::Scrub);
         }
-        let disks = Some(self.seen.surroundings.disks);
-        let has_counted = self.census.earliest.is_some() && self.unsure.is_empty();
-        if has_counted
-            && self.tidied_disks != disks
-            && !std::mem::replace(&mut self.is_tidying, true)
+        let disk_mask = Some(self.inputs.conditions.disk_mask);
+        let is_scan_done = self.scan_schedule.earliest.is_some() && self.items_to_scan.is_empty();
+        if is_scan_done
+            && self.cleaned_disk_mask != disk_mask
+            && !std::mem::replace(&mut self.is_cleaning_up, true)
         {
-            self.tidied_disks = disks;
+            self.cleaned_disk_mask = disk_mask;
             jobs.push(WatchJob::DropReplacedSlices);
         }
         jobs
@@ -299,67 +310,69 @@ impl WatchPlan {
                 return self.finish_census(now, items, damaged, took);
             }
             JobOutcome::Refetch(id, attempts) => {
-                self.refetch = None;
-                let Some(trouble) = self.damaged.get_mut(&id) else { return false };
-                trouble.next_attempt =
-                    now + MAX_BACKOFF.min(INITIAL_BACKOFF * (1 << trouble.attempts.count.min(16)));
-                trouble.attempts = attempts;
-                self.next_attempts.insert((trouble.next_attempt, id.clone()));
+                self.running_refetch = None;
+                let Some(repair) = self.damaged_items.get_mut(&id) else { return false };
+                repair.next_attempt =
+                    now + MAX_BACKOFF.min(INITIAL_BACKOFF * (1 << repair.attempts.count.min(16)));
+                repair.attempts = attempts;
+                self.retry_queue.insert((repair.next_attempt, id.clone()));
                 // Queue the item for the next scan, which updates the health report for many items at once.
-                self.unsure.add(ItemSelection::Only([id].into()));
+                self.items_to_scan.add(ItemSelection::Only([id].into()));
             }
-            JobOutcome::Cancelled => self.refetch = None,
+            JobOutcome::Cancelled => self.running_refetch = None,
             JobOutcome::Replicate { report, listing } => {
-                let longest = MIN_PERIODIC_INTERVAL.max(listing * WORK_TIME_DIVISOR);
-                self.replica_pause = match report {
+                let max_interval = MIN_PERIODIC_INTERVAL.max(listing * WORK_TIME_DIVISOR);
+                self.pass_interval = match report {
                     PassReport { has_changed: true, .. } => MIN_PASS_DELAY,
-                    PassReport { is_unsettled: true, .. } => longest.min(self.replica_pause * 2),
-                    _ => longest.max(self.scale_interval(now, MIN_PERIODIC_INTERVAL)),
+                    PassReport { is_unsettled: true, .. } => {
+                        max_interval.min(self.pass_interval * 2)
+                    }
+                    _ => max_interval.max(self.scale_interval(now, MIN_PERIODIC_INTERVAL)),
                 };
-                self.replicas = Schedule {
+                self.pass_schedule = Schedule {
                     earliest: Some(
                         now + (listing * 4).clamp(MIN_PASS_DELAY, MIN_PERIODIC_INTERVAL),
                     ),
-                    latest: now + self.replica_pause,
+                    latest: now + self.pass_interval,
                 };
             }
             JobOutcome::AskMembers => {
                 let latest = now + self.scale_interval(now, MEMBER_POLL_INTERVAL);
-                self.members = Schedule { earliest: Some(now), latest };
+                self.poll_schedule = Schedule { earliest: Some(now), latest };
             }
             JobOutcome::Scrub { listing: Some(listing), took } => {
-                self.scrub_pause = FIRST_SCRUB_DELAY;
-                let rest = MAX_ROUND_TIME.max(listing * WORK_TIME_DIVISOR).saturating_sub(took);
-                self.scrub = Schedule { earliest: Some(now), latest: now + rest };
+                self.scrub_backoff = FIRST_SCRUB_DELAY;
+                let delay = MAX_ROUND_TIME.max(listing * WORK_TIME_DIVISOR).saturating_sub(took);
+                self.scrub_schedule = Schedule { earliest: Some(now), latest: now + delay };
             }
             JobOutcome::Scrub { listing: None, .. } => {
-                self.scrub = Schedule { earliest: Some(now), latest: now + self.scrub_pause };
-                self.scrub_pause = MAX_ROUND_TIME.min(self.scrub_pause * 2);
+                self.scrub_schedule =
+                    Schedule { earliest: Some(now), latest: now + self.scrub_backoff };
+                self.scrub_backoff = MAX_ROUND_TIME.min(self.scrub_backoff * 2);
             }
-            JobOutcome::DropReplacedSlices => self.is_tidying = false,
+            JobOutcome::DropReplacedSlices => self.is_cleaning_up = false,
         }
         false
     }
 
     /// Iterates over the damaged items. The flag is `true` if the last attempt to refetch the item's files failed.
     pub(super) fn damaged(&self) -> impl Iterator<Item = (&ItemDamage, bool)> {
-        self.damaged.values().map(|trouble| (&*trouble.damage, trouble.attempts.has_failed))
+        self.damaged_items.values().map(|repair| (&*repair.damage, repair.attempts.has_failed))
     }
 
     fn begin_refetch(&mut self, now: Instant) -> Option<WatchJob> {
-        let is_cut_off = self.seen.is_member && self.seen.surroundings.answering.is_none();
-        if self.refetch.is_some() || now < self.settled || is_cut_off {
+        let is_partitioned =
+            self.inputs.is_member && self.inputs.conditions.reachable_members.is_none();
+        if self.running_refetch.is_some() || now < self.refetch_not_before || is_partitioned {
             return None;
         }
-        while self.next_attempts.first()?.0 <= now {
-            let (time, id) = self.next_attempts.pop_first()?;
-            if let Some(trouble) = self
-                .damaged
-                .get(&id)
-                .filter(|trouble| trouble.next_attempt == time && !trouble.damage.lost.is_empty())
-            {
-                self.refetch = Some((id.clone(), false));
-                return Some(WatchJob::Refetch(id, trouble.damage.clone(), trouble.attempts));
+        while self.retry_queue.first()?.0 <= now {
+            let (due_at, id) = self.retry_queue.pop_first()?;
+            if let Some(repair) = self.damaged_items.get(&id).filter(|repair| {
+                repair.next_attempt == due_at && !repair.damage.lost_files.is_empty()
+            }) {
+                self.running_refetch = Some((id.clone(), false));
+                return Some(WatchJob::Refetch(id, repair.damage.clone(), repair.attempts));
             }
         }
         None
@@ -368,28 +381,31 @@ impl WatchPlan {
     fn finish_census(
         &mut self,
         now: Instant,
-        items: ItemSelection,
-        damaged: Option<BTreeMap<ItemId, ItemDamage>>,
-        took: Duration,
+        scanned_items: ItemSelection,
+        damaged_items: Option<BTreeMap<ItemId, ItemDamage>>,
+        elapsed: Duration,
     ) -> bool {
-        let cost =
-            took + REPORT_TIME_PER_ITEM * u32::try_from(self.damaged.len()).unwrap_or(u32::MAX);
-        self.census.earliest =
+        let cost = elapsed
+            + REPORT_TIME_PER_ITEM * u32::try_from(self.damaged_items.len()).unwrap_or(u32::MAX);
+        self.scan_schedule.earliest =
             Some(now + (cost * 9).clamp(POLL_INTERVAL, MIN_PERIODIC_INTERVAL.max(cost)));
-        let Some(damaged) = damaged else {
-            self.unsure.add(items);
+        let Some(damaged_items) = damaged_items else {
+            self.items_to_scan.add(scanned_items);
             return false;
         };
-        if items == ItemSelection::All {
-            self.census.latest = now + MIN_PERIODIC_INTERVAL.max(took * WORK_TIME_DIVISOR);
+        if scanned_items == ItemSelection::All {
+            self.scan_schedule.latest =
+                now + MIN_PERIODIC_INTERVAL.max(elapsed * WORK_TIME_DIVISOR);
         }
-        self.damaged.retain(|id, _| !items.contains(id) || damaged.contains_key(id));
-        for (id, damage) in damaged {
-            let earlier =
-                self.damaged.remove(&id).map(|trouble| (trouble.attempts, trouble.next_attempt));
-            let (attempts, next_attempt) = earlier.unwrap_or((RefetchAttempts::default(), now));
-            self.next_attempts.insert((next_attempt, id.clone()));
-            self.damaged.insert(id, Trouble { damage: Arc::new(damage), attempts, next_attempt });
+        self.damaged_items
+            .retain(|id, _| !scanned_items.contains(id) || damaged_items.contains_key(id));
+        for (id, damage) in damaged_items {
+            let retry_state =
+                self.damaged_items.remove(&id).map(|repair| (repair.attempts, repair.next_attempt));
+            let (attempts, next_attempt) = retry_state.unwrap_or((RefetchAttempts::default(), now));
+            self.retry_queue.insert((next_attempt, id.clone()));
+            self.damaged_items
+                .insert(id, Trouble { damage: Arc::new(damage), attempts, next_attempt });
         }
         true
     }
@@ -397,10 +413,10 @@ impl WatchPlan {
 
 impl Schedule {
     /// If the job is due, marks it as running and returns `true`. The job is normally due at `latest`. If a change has triggered it
-    /// (`has_reason`), it is due at `earliest`.
-    fn begin_if_due(&mut self, now: Instant, has_reason: bool) -> bool {
-        let is_wanted = has_reason || now >= self.latest;
-        self.earliest.take_if(|earliest| is_wanted && now >= *earliest).is_some()
+    /// (`is_triggered`), it is due at `earliest`.
+    fn begin_if_due(&mut self, now: Instant, is_triggered: bool) -> bool {
+        let should_run = is_triggered || now >= self.latest;
+        self.earliest.take_if(|earliest| should_run && now >= *earliest).is_some()
     }
 }
 
@@ -427,7 +443,10 @@ mod tests {
         let mut plan = WatchPlan::new(now, keeping(), true);
         assert_eq!(plan.start_due_jobs(now), [WatchJob::Census(ItemSelection::All)]);
         let damage = |name: &&str| {
-            (id(name), ItemDamage { lost: vec![(File::default(), false)], ..ItemDamage::default() })
+            (
+                id(name),
+                ItemDamage { lost_files: vec![(File::default(), false)], ..ItemDamage::default() },
+            )
         };
         let damaged = Some(damaged.iter().map(damage).collect());
         assert!(plan.finish(
@@ -444,13 +463,13 @@ mod tests {
         {
             let start = Instant::now();
             let mut seen = WatchInputs { is_member: true, ..keeping() };
-            seen.surroundings.answering = Some((0..members).collect());
+            seen.conditions.reachable_members = Some((0..members).collect());
             let mut plan = WatchPlan::new(start, seen.clone(), true);
             let mut questions = 0;
             let mut passes = 0;
             for second in 0..180 {
                 let now = start + MIN_PERIODIC_INTERVAL + Duration::from_secs(second);
-                seen.change.0 += u64::from(is_changing);
+                seen.ledger_version.0 += u64::from(is_changing);
                 plan.observe(now, seen.clone(), ItemSelection::default());
                 let jobs = plan.start_due_jobs(now);
                 if jobs.contains(&WatchJob::AskMembers) {
@@ -470,14 +489,19 @@ mod tests {
     #[test]
     fn a_census_covers_only_what_may_have_changed() {
         let now = Instant::now();
-        let faulty = SiteConditions { faults: 1, ..SiteConditions::default() };
+        let faulty = SiteConditions { fault_count: 1, ..SiteConditions::default() };
         for (after, seen, edited, covered) in [
             (POLL_INTERVAL, keeping(), ItemSelection::default(), None),
-            (POLL_INTERVAL, WatchInputs { stores: 1, ..keeping() }, ItemSelection::default(), None),
+            (
+                POLL_INTERVAL,
+                WatchInputs { store_count: 1, ..keeping() },
+                ItemSelection::default(),
+                None,
+            ),
             (POLL_INTERVAL, keeping(), only("a"), Some(only("a"))),
             (
                 POLL_INTERVAL,
-                WatchInputs { surroundings: faulty, ..keeping() },
+                WatchInputs { conditions: faulty, ..keeping() },
                 only("a"),
                 Some(ItemSelection::All),
             ),

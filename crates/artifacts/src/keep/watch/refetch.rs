@@ -35,10 +35,14 @@ pub(in crate::keep) enum RefetchOutcome {
 pub(super) async fn attempt(
     keeps: &Keeps,
     damage: &ItemDamage,
-    earlier: RefetchAttempts,
+    previous_attempts: RefetchAttempts,
 ) -> RefetchAttempts {
     let name = &*damage.name;
-    let attempts = RefetchAttempts { count: earlier.count + 1, has_failed: false, ..earlier };
+    let attempts = RefetchAttempts {
+        count: previous_attempts.count + 1,
+        has_failed: false,
+        ..previous_attempts
+    };
     let reason = match refetch(keeps, damage.lost_stems().collect(), |stem| keeps.owns(stem)).await
     {
         RefetchOutcome::Failed(reason) => reason,
@@ -54,7 +58,7 @@ pub(super) async fn attempt(
     if damage.is_complete {
         return attempts;
     }
-    if !earlier.has_warned {
+    if !previous_attempts.has_warned {
         tracing::warn!(
             reason,
             "kept files are lost, and the node could not fetch them again without a login; it goes on trying. Bring their disk or member back, import them, or run: straightway warm {name}",
@@ -68,42 +72,42 @@ pub(super) async fn attempt(
 pub(in crate::keep) async fn refetch(
     keeps: &Keeps,
     mut stems: Vec<StoredStem<'_>>,
-    is_duty: impl Fn(&str) -> bool,
+    is_responsible: impl Fn(&str) -> bool,
 ) -> RefetchOutcome {
     let mut outcome = RefetchOutcome::Needless;
     let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return outcome };
     // Check that the files are still protected and still lost. Since the scan, a purge may have removed them, or a member with a copy may
     // have returned.
-    stems.retain(|stored| keeps.ledger.read().claim(stored.stem).is_some());
-    let lost = keeps.lost_everywhere(stems).await;
+    stems.retain(|stored_stem| keeps.ledger.read().claim(stored_stem.stem).is_some());
+    let lost_stems = keeps.lost_everywhere(stems).await;
     let routes = keeps.routes();
-    let mut places: Vec<_> = lost
+    let mut paths: Vec<_> = lost_stems
         .iter()
-        .filter_map(|stored| Some((locate_file(&routes, stored.file)?, stored)))
+        .filter_map(|stored_stem| Some((locate_file(&routes, stored_stem.file)?, stored_stem)))
         .collect();
-    places.sort_by_key(|(place, _)| place.is_pointer());
-    if places.len() < lost.len() {
+    paths.sort_by_key(|(path, _)| path.is_pointer());
+    if paths.len() < lost_stems.len() {
         outcome = RefetchOutcome::Failed("no route leads to their origin any more".to_owned());
     }
-    if places.extract_if(.., |(place, _)| place.is_offline()).count() > 0 {
+    if paths.extract_if(.., |(path, _)| path.is_offline()).count() > 0 {
         outcome = RefetchOutcome::Failed("the node is offline".to_owned());
     }
-    let mut failures = 0;
-    for (place, stored) in places {
-        if failures == MAX_FAILURES
-            || !is_duty(stored.stem)
-            || !is_missing_locally(keeps, stored).await
+    let mut failure_count = 0;
+    for (path, stored_stem) in paths {
+        if failure_count == MAX_FAILURES
+            || !is_responsible(stored_stem.stem)
+            || !is_missing_locally(keeps, stored_stem).await
         {
             continue;
         }
-        let is_pointer = !stored.is_blob && place.is_pointer();
-        let blob = stored.is_blob.then_some(&**stored.stem);
-        tracing::debug!(key = &*redacted(stored.stem), "fetching a kept file again");
-        let failure = place.refetch(proxy, stored.part_to_refetch(), blob).await.err();
-        failures += usize::from(failure.is_some());
-        let has_moved_on = |error: &_| matches!(error, RefetchError::Status(StatusCode::NOT_FOUND));
-        let is_at_stake = !is_pointer || !failure.as_ref().is_none_or(has_moved_on);
-        if is_at_stake && !matches!(outcome, RefetchOutcome::Failed(_)) {
+        let is_pointer = !stored_stem.is_blob && path.is_pointer();
+        let blob = stored_stem.is_blob.then_some(&**stored_stem.stem);
+        tracing::debug!(key = &*redacted(stored_stem.stem), "fetching a kept file again");
+        let failure = path.refetch(proxy, stored_stem.part_to_refetch(), blob).await.err();
+        failure_count += usize::from(failure.is_some());
+        let is_not_found = |error: &_| matches!(error, RefetchError::Status(StatusCode::NOT_FOUND));
+        let counts_as_loss = !is_pointer || !failure.as_ref().is_none_or(is_not_found);
+        if counts_as_loss && !matches!(outcome, RefetchOutcome::Failed(_)) {
             outcome = failure
                 .map_or(RefetchOutcome::Fetched, |error| RefetchOutcome::Failed(error.to_string()));
         }
@@ -111,11 +115,11 @@ pub(in crate::keep) async fn refetch(
     outcome
 }
 
-async fn is_missing_locally(keeps: &Keeps, stored: &StoredStem<'_>) -> bool {
+async fn is_missing_locally(keeps: &Keeps, stored_stem: &StoredStem<'_>) -> bool {
     let responses = &keeps.storage().responses;
-    responses.is_kept_anywhere(stored.stem)
+    responses.is_kept_anywhere(stored_stem.stem)
         && responses
-            .content_of(stored.stem)
+            .content_of(stored_stem.stem)
             .await
-            .is_ok_and(|content| !stored.is_stored_in(&content))
+            .is_ok_and(|content| !stored_stem.is_stored_in(&content))
 }

@@ -8,22 +8,22 @@ use super::census::ItemDamage;
 use crate::keep::messages::KeepLoss;
 use crate::keep::stored::locate_file;
 
-/// Builds the health report entry for an eviction-protected artifact or path that has lost files. Set `is_unfetched` if the last attempt to
+/// Builds the health report entry for an eviction-protected artifact or path that has lost files. Set `has_refetch_failed` if the last attempt to
 /// fetch them again failed. Returns `None` if clients are not affected.
 pub(super) fn loss_of(
     routes: &Routes,
     damage: &ItemDamage,
-    is_unfetched: bool,
+    has_refetch_failed: bool,
 ) -> Option<KeepLoss> {
     let mut files = BTreeMap::<_, u64>::new();
     let mut lacks_pointer = false;
-    for (file, is_blob) in &damage.lost {
+    for (file, is_blob) in &damage.lost_files {
         if let Some(pointer) =
-            locate_file(routes, file).filter(|place| !is_blob && place.is_pointer())
+            locate_file(routes, file).filter(|path| !is_blob && path.is_pointer())
         {
             // The missing response for a branch or tag counts as a loss only if the refetch failed or the node is offline. In other cases
             // the branch or tag may simply have moved to another version.
-            lacks_pointer |= is_unfetched || pointer.is_offline();
+            lacks_pointer |= has_refetch_failed || pointer.is_offline();
         } else {
             let bytes = files.entry(body_key(file)).or_default();
             if *is_blob || file.blob.is_none() {
@@ -31,7 +31,7 @@ pub(super) fn loss_of(
             }
         }
     }
-    for file in &damage.unrouted {
+    for file in &damage.unrouted_files {
         files.entry(body_key(file)).or_default();
     }
     let bytes = files.values().copied().fold(0, u64::saturating_add);
@@ -40,7 +40,7 @@ pub(super) fn loss_of(
         name: damage.name.to_string(),
         files,
         bytes,
-        is_unrouted: !damage.unrouted.is_empty(),
+        is_unrouted: !damage.unrouted_files.is_empty(),
     })
 }
 

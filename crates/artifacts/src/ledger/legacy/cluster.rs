@@ -22,11 +22,11 @@ const MAX_CONCURRENT_REMOVALS: usize = 32;
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyRecords {
     /// A cache of parsed keep records, keyed by the digest of their serialized form.
-    known: HashMap<[u8; 32], Arc<KeepRecord>>,
+    by_digest: HashMap<[u8; 32], Arc<KeepRecord>>,
     /// The digests of the records from which the provisional ledger was built, ordered by record name.
-    followed: Vec<[u8; 32]>,
+    applied_digests: Vec<[u8; 32]>,
     /// The ID of the cluster from which the local cache got its old-format keeps (eviction exemptions), if known.
-    cluster: Option<String>,
+    cluster_id: Option<String>,
 }
 
 impl LegacyRecords {
@@ -36,22 +36,25 @@ impl LegacyRecords {
         if !notes.is_from_cluster() {
             return Self::default();
         }
-        let known: Vec<_> = notes
+        let records: Vec<_> = notes
             .records
             .into_iter()
             .filter_map(|(record, digest)| Some((digest?, record)))
             .collect();
         Self {
-            followed: known.iter().map(|(digest, _)| *digest).collect(),
-            known: known.into_iter().collect(),
-            cluster: notes.cluster,
+            applied_digests: records.iter().map(|(digest, _)| *digest).collect(),
+            by_digest: records.into_iter().collect(),
+            cluster_id: notes.cluster_id,
         }
     }
 
-    /// Whether the old-format keeps (eviction exemptions) in the local cache came from a cluster other than `cluster`. Such keeps were
+    /// Whether the old-format keeps (eviction exemptions) in the local cache came from a cluster other than `cluster_id`. Such keeps were
     /// never in this cluster's Raft log, so they must not be treated as deleted when the log lacks them.
-    pub(in crate::ledger) fn is_from_other_cluster(&self, cluster: Option<&str>) -> bool {
-        self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
+    pub(in crate::ledger) fn is_from_other_cluster(&self, cluster_id: Option<&str>) -> bool {
+        self.cluster_id
+            .as_deref()
+            .zip(cluster_id)
+            .is_some_and(|(stored_id, current_id)| stored_id != current_id)
     }
 
     pub(in crate::ledger) fn clear(&mut self) {
@@ -59,7 +62,7 @@ impl LegacyRecords {
     }
 
     pub(in crate::ledger) fn is_empty(&self) -> bool {
-        self.followed.is_empty()
+        self.applied_digests.is_empty()
     }
 
     /// Reloads the keep records from the applied Raft log. Returns whether they have changed since the last call.
@@ -69,12 +72,15 @@ impl LegacyRecords {
     ) -> Result<bool, KeepError> {
         let digests: Vec<_> =
             self.read_all(cluster).await?.iter().map(|(entry, _)| entry.digest).collect();
-        Ok(std::mem::replace(&mut self.followed, digests) != self.followed)
+        Ok(std::mem::replace(&mut self.applied_digests, digests) != self.applied_digests)
     }
 
     /// Returns the records that the last call to [`Self::reload`] loaded.
     pub(in crate::ledger) fn records(&self) -> Vec<Arc<KeepRecord>> {
-        self.followed.iter().filter_map(|digest| self.known.get(digest).cloned()).collect()
+        self.applied_digests
+            .iter()
+            .filter_map(|digest| self.by_digest.get(digest).cloned())
+            .collect()
     }
 
     /// Applies `purges` to the keeps (eviction exemptions) that the earlier release stores in the Raft log. Like that release, it rewrites
@@ -84,17 +90,20 @@ impl LegacyRecords {
         cluster: &dyn ClusterLink,
         purges: &[Purge],
     ) -> Result<(), KeepError> {
-        let mut purged = PurgedStems::default();
-        for what in purges {
-            purged.add(what);
+        let mut purged_stems = PurgedStems::default();
+        for purge in purges {
+            purged_stems.add(purge);
         }
         for _ in 0..MAX_PURGE_ATTEMPTS {
             let mut is_done = cluster.may_serve() || cluster.ready(QUORUM_TIMEOUT).await;
             for (entry, record) in self.read_all(cluster).await? {
-                let rest = record.is_touched_by(&purged).then(|| record.without(&purged));
-                if let Some(rest) = rest.filter(|rest| rest.as_ref() != Some(&*record)) {
+                let updated_record =
+                    record.is_touched_by(&purged_stems).then(|| record.without(&purged_stems));
+                if let Some(updated_record) = updated_record
+                    .filter(|updated_record| updated_record.as_ref() != Some(&*record))
+                {
                     is_done &= cluster
-                        .write_record(&entry.name, entry.index, rest.as_ref().map(encode))
+                        .write_record(&entry.name, entry.index, updated_record.as_ref().map(encode))
                         .await?;
                 }
             }
@@ -112,15 +121,15 @@ impl LegacyRecords {
         let now_ms = now_ms();
         let mut records = Vec::new();
         for entry in cluster.records().into_iter().filter(|entry| entry.is_live(now_ms)) {
-            let record = match self.known.get(&entry.digest) {
+            let record = match self.by_digest.get(&entry.digest) {
                 Some(record) => record.clone(),
                 None => Arc::new(decode(&cluster.read_record(&entry).await?)?),
             };
-            self.known.insert(entry.digest, record.clone());
+            self.by_digest.insert(entry.digest, record.clone());
             records.push((entry, record));
         }
-        if self.known.len() > 2 * records.len() + self.followed.len() {
-            self.known =
+        if self.by_digest.len() > 2 * records.len() + self.applied_digests.len() {
+            self.by_digest =
                 records.iter().map(|(entry, record)| (entry.digest, record.clone())).collect();
         }
         Ok(records)
@@ -128,10 +137,12 @@ impl LegacyRecords {
 }
 
 pub(in crate::ledger) async fn remove_all(cluster: &dyn ClusterLink) -> Result<(), KeepError> {
-    for some in cluster.records().chunks(MAX_CONCURRENT_REMOVALS) {
-        let removing: Vec<_> =
-            some.iter().map(|entry| cluster.write_record(&entry.name, entry.index, None)).collect();
-        try_join_all(removing).await?;
+    for batch in cluster.records().chunks(MAX_CONCURRENT_REMOVALS) {
+        let removals: Vec<_> = batch
+            .iter()
+            .map(|entry| cluster.write_record(&entry.name, entry.index, None))
+            .collect();
+        try_join_all(removals).await?;
     }
     Ok(())
 }

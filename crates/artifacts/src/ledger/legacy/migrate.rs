@@ -38,12 +38,12 @@ pub(in crate::ledger) fn migrate<'a>(
     }
     let mut additions = Vec::new();
     for keep in keeps {
-        let recorded = by_name.get(&normalize_name(&keep.name)).map_or(&[][..], Vec::as_slice);
+        let shelf_records = by_name.get(&normalize_name(&keep.name)).map_or(&[][..], Vec::as_slice);
         // If several mirrors have this version, prefer the mirror whose key prefix matches the kept paths. Fall back to the first, because
         // a package's files may be hosted on another server.
         let is_at_mirror =
             |record: &&&ShelfRecord| keep.paths.keys().any(|stem| stem.starts_with(&record.root));
-        let record = recorded.iter().find(is_at_mirror).or(recorded.first());
+        let record = shelf_records.iter().find(is_at_mirror).or(shelf_records.first());
         additions.extend(additions_from_keep(
             keep,
             &record
@@ -51,12 +51,12 @@ pub(in crate::ledger) fn migrate<'a>(
             now_ms,
         ));
     }
-    let kept: BTreeSet<_> = additions.iter().map(|addition| addition.item.clone()).collect();
+    let kept_items: BTreeSet<_> = additions.iter().map(|addition| addition.item.clone()).collect();
     let mut tags_by_time = BTreeMap::<u64, Vec<Addition>>::new();
     for shelf in shelves {
         for record in &shelf.artifacts {
             let item = item_of(record);
-            let files = if kept.contains(&item) {
+            let files = if kept_items.contains(&item) {
                 Vec::new()
             } else {
                 record.artifact.chosen_files().map(|file| unkept_file(record, file)).collect()
@@ -107,11 +107,11 @@ fn infer_address(addition: &Addition) -> Option<(MirrorId, Address)> {
 /// for each name that users typed to request the keep. If the keep was imported or has no such name, returns a single addition.
 fn additions_from_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
     let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
-    let typed_names = keep.typed_names.iter().map(|typed| Text::from(typed.as_str()));
+    let typed_names = keep.typed_names.iter().map(|typed_name| Text::from(typed_name.as_str()));
     let owners: Vec<(_, BTreeSet<_>)> = if keep.is_imported || keep.typed_names.is_empty() {
         vec![(Owner::Unknown, typed_names.collect())]
     } else {
-        typed_names.map(|typed| (tag_owner(&typed), [typed].into())).collect()
+        typed_names.map(|typed_name| (tag_owner(&typed_name), [typed_name].into())).collect()
     };
     let mut files: Vec<_> =
         keep.paths.iter().map(|(stem, path)| kept_file(keep, stem, path)).collect();

@@ -14,7 +14,7 @@ pub(in crate::ledger) struct LegacyNotes {
     /// the cluster's original record.
     pub(super) records: Vec<(Arc<KeepRecord>, Option<[u8; 32]>)>,
     /// The ID of the cluster that the records were copied from, if known.
-    pub(super) cluster: Option<String>,
+    pub(super) cluster_id: Option<String>,
     names: Vec<String>,
     stems: Vec<KeepStem>,
     secrets: Vec<KeySecret>,
@@ -47,7 +47,7 @@ impl LegacyNotes {
         if secrets.len() > self.secrets.len() {
             self.secrets = secrets;
         }
-        self.cluster = self.cluster.take().or(cluster);
+        self.cluster_id = self.cluster_id.take().or(cluster);
         // Skip empty shelves (lists of artifact records). A member whose release predates shelves stored them without their content.
         if !record.is_shelf() || !record.artifacts.is_empty() {
             self.records.push((Arc::new(record), source.map(|source| source.digest)));

@@ -95,7 +95,7 @@ pub(super) struct PurgedStems {
     prefixes: Vec<String>,
     stems: HashSet<String>,
     /// The URLs whose signed-link variants (keys with the suffix `#link-…`) are purged.
-    linked: HashSet<String>,
+    signed_link_urls: HashSet<String>,
     tags: BTreeSet<String>,
 }
 
@@ -124,43 +124,48 @@ impl KeepRecord {
         Some(self)
     }
 
-    pub(super) fn is_touched_by(&self, purged: &PurgedStems) -> bool {
-        let has_all = || purged.prefixes.iter().any(String::is_empty);
-        self.is_shelf() && (has_all() || self.pointers.keys().any(|stem| purged.covers(stem)))
-            || self.paths.iter().any(|(stem, kept)| {
-                purged.covers_path(stem, kept) || kept.ignores_tags() && !purged.tags.is_empty()
+    pub(super) fn is_touched_by(&self, purged_stems: &PurgedStems) -> bool {
+        let purges_all = || purged_stems.prefixes.iter().any(String::is_empty);
+        self.is_shelf()
+            && (purges_all() || self.pointers.keys().any(|stem| purged_stems.covers(stem)))
+            || self.paths.iter().any(|(stem, path)| {
+                purged_stems.covers_path(stem, path)
+                    || path.ignores_tags() && !purged_stems.tags.is_empty()
             })
     }
 
     /// Returns a copy of the record without the purged paths. Returns `None` if the keep should be deleted because its main content is
     /// gone, for example if only metadata or shared files remain.
-    pub(super) fn without(&self, purged: &PurgedStems) -> Option<Self> {
+    pub(super) fn without(&self, purged_stems: &PurgedStems) -> Option<Self> {
         if self.is_shelf() {
-            let ended = self.pointers.iter().filter(|(stem, _)| purged.covers(stem));
-            let ended: HashSet<_> =
-                ended.map(|(_, pointer)| (&pointer.root, &pointer.tag)).collect();
-            let mut rest = self.clone();
+            let purged_tags = self.pointers.iter().filter(|(stem, _)| purged_stems.covers(stem));
+            let purged_tags: HashSet<_> =
+                purged_tags.map(|(_, pointer)| (&pointer.root, &pointer.tag)).collect();
+            let mut updated_record = self.clone();
             // Models imported from local folders survive even a purge of everything. Only `rm` removes them, and lets their names resolve
             // to the upstream service again.
-            rest.artifacts.retain(|record| {
-                record.artifact.is_own || !purged.prefixes.iter().any(String::is_empty)
+            updated_record.artifacts.retain(|record| {
+                record.artifact.is_own || !purged_stems.prefixes.iter().any(String::is_empty)
             });
-            for ShelfRecord { artifact, root, tags, .. } in &mut rest.artifacts {
-                tags.retain(|tag, _| artifact.is_own || !ended.contains(&(root, tag)));
+            for ShelfRecord { artifact, root, tags, .. } in &mut updated_record.artifacts {
+                tags.retain(|tag, _| artifact.is_own || !purged_tags.contains(&(root, tag)));
             }
-            return rest.without_expired();
+            return updated_record.without_expired();
         }
         let version = self.name.rsplit(['@', ':']).next().filter(|_| !self.name.starts_with('/'));
-        let rank = |(stem, kept): (&String, &KeptPath)| {
+        let rank = |(stem, kept_path): (&String, &KeptPath)| {
             let has_version = version.is_some_and(|version| stem.contains(version));
-            (redacted(&kept.path) == self.name, !kept.is_document, has_version)
+            (redacted(&kept_path.path) == self.name, !kept_path.is_document, has_version)
         };
-        let mut rest = self.clone();
-        rest.paths.retain(|stem, kept| !purged.covers_path(stem, kept));
-        for kept in rest.paths.values_mut().filter(|kept| kept.ignores_tags()) {
-            kept.has_met_tag_purge = !purged.tags.is_empty();
+        let mut updated_record = self.clone();
+        updated_record.paths.retain(|stem, kept_path| !purged_stems.covers_path(stem, kept_path));
+        for kept_path in
+            updated_record.paths.values_mut().filter(|kept_path| kept_path.ignores_tags())
+        {
+            kept_path.has_met_tag_purge = !purged_stems.tags.is_empty();
         }
-        (rest.paths.iter().map(rank).max() == self.paths.iter().map(rank).max()).then_some(rest)
+        (updated_record.paths.iter().map(rank).max() == self.paths.iter().map(rank).max())
+            .then_some(updated_record)
     }
 }
 
@@ -179,8 +184,8 @@ impl KeptPath {
 impl PurgedStems {
     /// Adds a purge to the set. For a purge by tag, the caller should also add a purge for each key with that tag. The tag alone could miss
     /// a kept path, because the path's record may not list the tag yet.
-    pub(super) fn add(&mut self, what: &Purge) {
-        let key = match what {
+    pub(super) fn add(&mut self, purge: &Purge) {
+        let key = match purge {
             Purge::Key(key) => key,
             Purge::Prefix(prefix) => {
                 self.prefixes.push(prefix.clone());
@@ -191,17 +196,17 @@ impl PurgedStems {
             _ => return,
         };
         if let Some(url) = key.strip_suffix("#link-") {
-            self.linked.insert(url.to_owned());
+            self.signed_link_urls.insert(url.to_owned());
             return;
         }
         self.stems.extend(Keep::stems_of(key).map(str::to_owned));
     }
 
-    fn covers_path(&self, stem: &str, kept: &KeptPath) -> bool {
+    fn covers_path(&self, stem: &str, kept_path: &KeptPath) -> bool {
         self.covers(stem)
-            || !self.tags.is_disjoint(&kept.tags)
-            || kept.blob.as_ref().is_some_and(|blob| self.covers(blob))
-            || kept.path.contains('?') && self.linked.contains(stem)
+            || !self.tags.is_disjoint(&kept_path.tags)
+            || kept_path.blob.as_ref().is_some_and(|blob| self.covers(blob))
+            || kept_path.path.contains('?') && self.signed_link_urls.contains(stem)
     }
 
     fn covers(&self, stem: &str) -> bool {

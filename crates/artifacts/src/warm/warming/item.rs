@@ -7,7 +7,7 @@ use crate::warm::requests::CacheOutcome;
 
 /// A response that one or more targets need.
 pub(super) struct WarmItem {
-    pub(super) wanted: WantedResponse,
+    pub(super) response: WantedResponse,
     pub(super) targets: Vec<usize>,
     /// The maximum body size in bytes that the item's route will cache.
     pub(super) max_object: u64,
@@ -19,9 +19,9 @@ pub(super) struct WarmItem {
 }
 
 impl WarmItem {
-    pub(super) fn new(wanted: WantedResponse) -> Self {
+    pub(super) fn new(response: WantedResponse) -> Self {
         Self {
-            wanted,
+            response,
             targets: Vec::new(),
             max_object: u64::MAX,
             is_kept: false,
@@ -32,12 +32,12 @@ impl WarmItem {
 
     /// Whether the response was downloaded but is not in the cache.
     pub(super) fn is_missing(&self) -> bool {
-        !self.is_stored && !self.wanted.receipts.is_empty()
+        !self.is_stored && !self.response.receipts.is_empty()
     }
 
     /// The reason that the node has given for not storing the response.
     pub(super) fn not_stored_reason(&self) -> Option<Reason> {
-        self.wanted.receipts.iter().find_map(|receipt| match receipt.outcome {
+        self.response.receipts.iter().find_map(|receipt| match receipt.outcome {
             CacheOutcome::NotStored(reason) => reason,
             CacheOutcome::Present | CacheOutcome::Fetched => None,
         })

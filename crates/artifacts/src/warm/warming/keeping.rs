@@ -37,11 +37,11 @@ impl Warming<'_> {
     pub fn run_keeping<'a>(
         &'a mut self,
         keeper: &'a dyn Keeper,
-        time: KeepTime,
+        keep_time: KeepTime,
         stop: BoxFuture<'a, ()>,
     ) -> BoxFuture<'a, Result<(), WarmError>> {
         Box::pin(async move {
-            let keep_ms = match time {
+            let keep_ms = match keep_time {
                 KeepTime::Release => return self.release(keeper).await,
                 KeepTime::Millis(ms) => Some(ms),
                 KeepTime::Forever => None,
@@ -51,18 +51,18 @@ impl Warming<'_> {
                 return Ok(());
             }
             let lease = KeepLease { keeper, id: Mutex::default() };
-            let fetched = tokio::select! {
+            let fetch_result = tokio::select! {
                 biased;
                 () = stop => Err(WarmError::Stopped),
-                fetched = self.fetch_with_lease(&lease) => fetched,
+                fetch_result = self.fetch_with_lease(&lease) => fetch_result,
             };
             // Ignore `stop` from here on. The node completes a request even if its client disconnects, so cancelling could not prevent the
             // keeps.
-            let result = match fetched {
+            let result = match fetch_result {
                 Ok(()) => self.keep_all(&lease, keep_ms).await,
                 failed => failed,
             };
-            if let Some(id) = lease.id.into_inner().filter(|_| self.kept.is_none()) {
+            if let Some(id) = lease.id.into_inner().filter(|_| self.created_keeps.is_none()) {
                 drop(timeout(RELEASE_TIMEOUT, keeper.end_lease(id)).await);
             }
             result
@@ -74,7 +74,7 @@ impl Warming<'_> {
         // checks.
         self.renew(lease).await?;
         let request = self.lease_request();
-        let renewing = async {
+        let renewal_loop = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
                 // If the renewal fails, try again with the full file list and ignore the result. The renewal after the download reports a
@@ -85,8 +85,8 @@ impl Warming<'_> {
             }
         };
         tokio::select! {
-            fetched = self.fetch(Some(lease)) => fetched,
-            never = renewing => never,
+            result = self.fetch(Some(lease)) => result,
+            never = renewal_loop => never,
         }
     }
 
@@ -96,7 +96,8 @@ impl Warming<'_> {
     }
 
     fn lease_request(&self) -> LeaseRequest {
-        let files = self.select_items(|_| true).into_iter().flat_map(|at| self.items[at].files());
+        let files =
+            self.select_items(|_| true).into_iter().flat_map(|index| self.items[index].files());
         LeaseRequest { host: self.host(), lease: None, files: files.collect() }
     }
 
@@ -110,10 +111,13 @@ impl Warming<'_> {
             return Ok(());
         }
         let keeps = self.targets.iter().map(|state| {
-            let typed = keep_name(&state.target);
+            let typed_name = keep_name(&state.target);
             WantedKeep {
-                name: state.version.as_ref().map_or_else(|| typed.clone(), ToString::to_string),
-                typed_name: Some(typed),
+                name: state
+                    .resolved_name
+                    .as_ref()
+                    .map_or_else(|| typed_name.clone(), ToString::to_string),
+                typed_name: Some(typed_name),
                 keep_ms,
                 forever: keep_ms.is_none(),
                 files: Vec::new(),
@@ -122,31 +126,31 @@ impl Warming<'_> {
         });
         let mut keeps: Vec<_> = keeps.collect();
         for item in &self.items {
-            item.targets.iter().for_each(|at| keeps[*at].files.extend(item.files()));
+            item.targets.iter().for_each(|index| keeps[*index].files.extend(item.files()));
         }
         let keeps = if self.options.with_needed { self.with_owners(&keeps) } else { keeps };
         let request = KeepRequest { host: self.host(), keeps, lease: *lease.id.lock() };
-        let mut kept = lease.keeper.make(request).await?.keeps;
+        let mut created_keeps = lease.keeper.make(request).await?.keeps;
         // Remove duplicates. Targets that resolve to the same version, such as a branch and its commit, share one keep and get identical
         // summaries.
-        kept.sort_by(|keep, other| keep.name.cmp(&other.name));
-        kept.dedup_by(|keep, other| keep.name == other.name);
-        for warning in kept.iter().filter_map(KeepSummary::warning) {
+        created_keeps.sort_by(|keep, other| keep.name.cmp(&other.name));
+        created_keeps.dedup_by(|keep, other| keep.name == other.name);
+        for warning in created_keeps.iter().filter_map(KeepSummary::warning) {
             self.observer.warn(&warning);
         }
-        self.kept = Some(kept);
+        self.created_keeps = Some(created_keeps);
         for item in &self.items {
-            let is_plain = item.targets.iter().any(|at| {
-                self.targets[*at].target.name().is_none()
-                    && self.targets[*at].target.folder().is_none()
+            let is_plain_path = item.targets.iter().any(|index| {
+                self.targets[*index].target.name().is_none()
+                    && self.targets[*index].target.folder().is_none()
             });
-            if is_plain
-                && let Ok(Some(report)) = self.requests.check_cached(&item.wanted.request).await
+            if is_plain_path
+                && let Ok(Some(report)) = self.requests.check_cached(&item.response.request).await
                 && report.stored.is_some_and(|stored| stored.needs_origin)
             {
                 self.observer.warn(&format!(
                     "{} is not served while its origin fails, because that wants to see each request; set immutable = true in its route if that is safe",
-                    shown(&item.wanted.request.path)
+                    shown(&item.response.request.path)
                 ));
             }
         }
@@ -156,63 +160,68 @@ impl Warming<'_> {
     /// Lists the keeps (protections from eviction) to create. `keeps` must have one entry per target. In the result, each target that the
     /// user named is followed by its dependencies, with that target recorded as their owner.
     fn with_owners(&self, keeps: &[WantedKeep]) -> Vec<WantedKeep> {
-        let mut all = Vec::new();
-        for (at, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_named) {
-            all.push(keeps[at].clone());
-            for needed in self.dependencies_of(at) {
-                all.push(WantedKeep {
+        let mut owned_keeps = Vec::new();
+        for (index, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_explicit)
+        {
+            owned_keeps.push(keeps[index].clone());
+            for dependency in self.dependencies_of(index) {
+                owned_keeps.push(WantedKeep {
                     typed_name: dependency_owner(&state.target),
-                    ..keeps[needed].clone()
+                    ..keeps[dependency].clone()
                 });
             }
         }
-        all
+        owned_keeps
     }
 
     /// Releases the keeps of all targets. Does not contact any origin, so it also works for content that was deleted upstream.
     async fn release(&mut self, keeper: &dyn Keeper) -> Result<(), WarmError> {
-        let mut released = Vec::<KeepSummary>::new();
-        let mut unknown = Vec::new();
-        for (at, state) in self.targets.iter().enumerate() {
+        let mut released_keeps = Vec::<KeepSummary>::new();
+        let mut unkept_targets = Vec::new();
+        for (index, state) in self.targets.iter().enumerate() {
             let name = keep_name(&state.target);
-            let mut ended = keeper.end(&name, lock_of(&state.target)).await?.keeps;
+            let mut ended_keeps = keeper.end(&name, lock_of(&state.target)).await?.keeps;
             if let Some(owner) =
                 dependency_owner(&state.target).filter(|_| self.options.with_needed)
             {
-                ended.extend(keeper.end(&owner, None).await?.keeps);
+                ended_keeps.extend(keeper.end(&owner, None).await?.keeps);
             }
             let has_name =
                 |keep: &KeepSummary| keep.name == name || keep.typed_names.contains(&name);
-            if ended.is_empty() && !released.iter().any(has_name) {
-                unknown.push(at);
+            if ended_keeps.is_empty() && !released_keeps.iter().any(has_name) {
+                unkept_targets.push(index);
             }
-            released.extend(ended);
+            released_keeps.extend(ended_keeps);
         }
-        let left = keeper.all().await?.keeps;
-        let released_names: HashSet<_> = released.iter().map(|keep| &keep.name).collect();
+        let remaining_keeps = keeper.all().await?.keeps;
+        let released_names: HashSet<_> = released_keeps.iter().map(|keep| &keep.name).collect();
         let still_kept: Vec<_> =
-            left.iter().filter(|keep| released_names.contains(&keep.name)).collect();
+            remaining_keeps.iter().filter(|keep| released_names.contains(&keep.name)).collect();
         if let Some(first) = still_kept.first() {
-            let others = if still_kept.len() > 1 {
+            let suffix = if still_kept.len() > 1 {
                 format!(" and {} more stay", still_kept.len() - 1)
             } else {
                 " stays".to_owned()
             };
-            self.observer.warn(&format!("{}{others} kept for another name, lock file or bundle; name the exact version to end all its holds", first.name));
+            self.observer.warn(&format!("{}{suffix} kept for another name, lock file or bundle; name the exact version to end all its holds", first.name));
         }
         for owner in self.targets.iter().filter_map(|state| dependency_owner(&state.target)) {
-            for keep in left.iter().filter(|keep| keep.typed_names.contains(&owner)) {
+            for keep in remaining_keeps.iter().filter(|keep| keep.typed_names.contains(&owner)) {
                 self.observer.warn(&format!(
                     "{} stays kept as {owner}; add --with-needed to release it",
                     keep.name
                 ));
             }
         }
-        for at in unknown {
-            self.fail(&[at], &not_kept_error(&self.targets[at].target, &left), true);
+        for index in unkept_targets {
+            self.fail(
+                &[index],
+                &not_kept_error(&self.targets[index].target, &remaining_keeps),
+                true,
+            );
         }
         self.still_kept = still_kept.iter().map(|keep| keep.name.clone()).collect();
-        self.released = Some(released);
+        self.released_keeps = Some(released_keeps);
         Ok(())
     }
 }
@@ -220,8 +229,8 @@ impl Warming<'_> {
 impl KeepLease<'_> {
     async fn renew(&self, request: LeaseRequest) -> Result<(), WarmError> {
         let lease = *self.id.lock();
-        let answer = self.keeper.lease(LeaseRequest { lease, ..request }).await?;
-        *self.id.lock() = Some(answer.lease);
+        let response = self.keeper.lease(LeaseRequest { lease, ..request }).await?;
+        *self.id.lock() = Some(response.lease);
         Ok(())
     }
 }
@@ -230,17 +239,18 @@ impl WarmItem {
     /// Returns the paths to keep for this item: each request's original path and, if it was redirected, the final path. Only the final path
     /// has a size and digest.
     fn files(&self) -> Vec<WantedFile> {
-        let wanted = &self.wanted;
+        let response = &self.response;
         let mut files = Vec::new();
-        for (at, request) in [&wanted.request].into_iter().chain(&wanted.alias).enumerate() {
-            let last = wanted.receipts.get(at).map_or(request, |receipt| &receipt.request);
-            if last.path != request.path {
+        for (index, request) in [&response.request].into_iter().chain(&response.alias).enumerate() {
+            let final_request =
+                response.receipts.get(index).map_or(request, |receipt| &receipt.request);
+            if final_request.path != request.path {
                 files.push(WantedFile { path: request.path.clone(), ..WantedFile::default() });
             }
             files.push(WantedFile {
-                path: last.path.clone(),
-                digest: wanted.digest.clone(),
-                bytes: wanted.len,
+                path: final_request.path.clone(),
+                digest: response.digest.clone(),
+                bytes: response.len,
                 ..WantedFile::default()
             });
         }
@@ -258,7 +268,7 @@ fn lock_of(target: &WarmTarget) -> Option<&str> {
 fn keep_name(target: &WarmTarget) -> String {
     match target {
         WarmTarget::Path(path) => path.clone(),
-        named => named.to_string(),
+        artifact => artifact.to_string(),
     }
 }
 
@@ -270,11 +280,13 @@ fn not_kept_error(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
         return WarmError::unusable(&target.to_string(), reason);
     }
     let is_related = |keep: &&KeepSummary| {
-        let both = target.name().zip(keep.name.parse::<ArtifactName>().ok());
-        both.is_some_and(|(name, other)| name.kind == other.kind && name.selects(&other.repository))
+        let name_pair = target.name().zip(keep.name.parse::<ArtifactName>().ok());
+        name_pair.is_some_and(|(name, kept_name)| {
+            name.kind == kept_name.kind && name.selects(&kept_name.repository)
+        })
     };
-    let related = keeps.iter().filter(is_related).take(MAX_NAMES_IN_ERROR);
-    let advice = match related.map(|keep| &*keep.name).collect::<Vec<_>>().join(", ") {
+    let related_keeps = keeps.iter().filter(is_related).take(MAX_NAMES_IN_ERROR);
+    let advice = match related_keeps.map(|keep| &*keep.name).collect::<Vec<_>>().join(", ") {
         none if none.is_empty() => "the admin listener lists all keeps at /api/keeps".to_owned(),
         names => format!("name a version that has one: {names}"),
     };

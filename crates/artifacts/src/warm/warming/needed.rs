@@ -17,41 +17,44 @@ use crate::warm::target::WarmTarget;
 /// The result of reading the configurations of one model.
 #[derive(Default)]
 struct Reading {
-    needs: Vec<ModelDependency>,
+    dependencies: Vec<ModelDependency>,
     /// Indices of the configuration files that the node had to fetch from upstream.
-    fetched: Vec<usize>,
+    fetched_items: Vec<usize>,
 }
 
 impl Warming<'_> {
     /// Adds the repositories that the targets depend on, transitively, and lists their files.
     pub(super) async fn list_dependencies(
         &mut self,
-        mirrors: &HashMap<&'static str, String>,
+        mirror_paths: &HashMap<&'static str, String>,
     ) -> Result<(), WarmError> {
         let max_targets = self.targets.len() + MAX_DEPENDENCIES;
-        let mut unread = 0..self.targets.len();
-        while !unread.is_empty() {
-            self.read_dependencies(unread.clone()).await?;
-            for at in unread.clone() {
-                for need in self.targets[at].needs.clone() {
-                    if self.target_for(&need).is_none()
-                        && let Some(name) = need.name
+        let mut unread_targets = 0..self.targets.len();
+        while !unread_targets.is_empty() {
+            self.read_dependencies(unread_targets.clone()).await?;
+            for index in unread_targets.clone() {
+                for dependency in self.targets[index].dependencies.clone() {
+                    if self.target_for(&dependency).is_none()
+                        && let Some(name) = dependency.name
                     {
                         self.targets.push(TargetState {
-                            is_named: false,
+                            is_explicit: false,
                             ..TargetState::new(WarmTarget::Model(name))
                         });
                     }
                 }
                 if self.targets.len() > max_targets {
-                    let why = format!(
+                    let reason = format!(
                         "leads to more than {MAX_DEPENDENCIES} other repositories; name those that you want, without --with-needed"
                     );
-                    return Err(WarmError::unusable(&self.targets[at].target.to_string(), why));
+                    return Err(WarmError::unusable(
+                        &self.targets[index].target.to_string(),
+                        reason,
+                    ));
                 }
             }
-            unread = unread.end..self.targets.len();
-            self.list_targets(unread.clone(), mirrors).await?;
+            unread_targets = unread_targets.end..self.targets.len();
+            self.list_targets(unread_targets.clone(), mirror_paths).await?;
         }
         Ok(())
     }
@@ -61,47 +64,52 @@ impl Warming<'_> {
         if !self.options.with_needed {
             self.read_dependencies(0..self.targets.len()).await?;
         }
-        for need in self.targets.iter().flat_map(|state| &state.needs) {
-            let advice = match self.target_for(need) {
+        for dependency in self.targets.iter().flat_map(|state| &state.dependencies) {
+            let advice = match self.target_for(dependency) {
                 None => "name it too, or add --with-needed",
-                Some(at) if self.targets[at].has_failed.load(Relaxed) => "warming it has failed",
+                Some(index) if self.targets[index].has_failed.load(Relaxed) => {
+                    "warming it has failed"
+                }
                 Some(_) => continue,
             };
-            self.observer.warn(&need.warning(advice));
+            self.observer.warn(&dependency.warning(advice));
         }
         Ok(())
     }
 
-    /// Returns the indices of the targets that the target `first` depends on, directly or transitively.
-    pub(super) fn dependencies_of(&self, first: usize) -> BTreeSet<usize> {
-        let mut needed = BTreeSet::new();
-        let mut pending = vec![first];
-        while let Some(at) = pending.pop() {
-            let next = self.targets[at].needs.iter().filter_map(|need| self.target_for(need));
-            pending.extend(next.filter(|at| *at != first && needed.insert(*at)));
+    /// Returns the indices of the targets that the target `root` depends on, directly or transitively.
+    pub(super) fn dependencies_of(&self, root: usize) -> BTreeSet<usize> {
+        let mut dependencies = BTreeSet::new();
+        let mut pending = vec![root];
+        while let Some(index) = pending.pop() {
+            let children = self.targets[index]
+                .dependencies
+                .iter()
+                .filter_map(|dependency| self.target_for(dependency));
+            pending.extend(children.filter(|index| *index != root && dependencies.insert(*index)));
         }
-        needed
+        dependencies
     }
 
-    /// Returns the index of the target that satisfies the dependency `need`. A target named by commit does not satisfy a dependency on a
+    /// Returns the index of the target that satisfies the dependency `dependency`. A target named by commit does not satisfy a dependency on a
     /// branch, because clients will request the branch.
-    fn target_for(&self, need: &ModelDependency) -> Option<usize> {
-        let needed = need.name.as_ref()?;
+    fn target_for(&self, dependency: &ModelDependency) -> Option<usize> {
+        let dependency_name = dependency.name.as_ref()?;
         let is_needed = |name: &ArtifactName| {
-            name.kind == needed.kind
-                && needed.selects(&name.repository)
-                && revision(name) == revision(needed)
+            name.kind == dependency_name.kind
+                && dependency_name.selects(&name.repository)
+                && revision(name) == revision(dependency_name)
         };
-        self.targets
-            .iter()
-            .position(|state| state.target.name().into_iter().chain(&state.version).any(is_needed))
+        self.targets.iter().position(|state| {
+            state.target.name().into_iter().chain(&state.resolved_name).any(is_needed)
+        })
     }
 
     async fn read_dependencies(&mut self, targets: Range<usize>) -> Result<(), WarmError> {
-        let read = |at: usize| self.read_model(at).boxed();
-        for (at, reading) in self.for_each(targets.collect(), |at| vec![at], read).await? {
-            self.targets[at].needs = reading.needs;
-            for item in reading.fetched {
+        let read = |index: usize| self.read_model(index).boxed();
+        for (index, reading) in self.for_each(targets.collect(), |index| vec![index], read).await? {
+            self.targets[index].dependencies = reading.dependencies;
+            for item in reading.fetched_items {
                 self.items[item].was_present = false;
             }
         }
@@ -115,23 +123,23 @@ impl Warming<'_> {
             return Ok(Reading::default());
         };
         let is_required = self.options.with_needed;
-        let mut needs = ModelNeeds::new(model);
-        let mut fetched = Vec::new();
-        for (at, item) in self.items.iter().enumerate() {
-            let Some(file) = &item.wanted.configuration else { continue };
+        let mut dependencies = ModelNeeds::new(model);
+        let mut fetched_items = Vec::new();
+        for (index, item) in self.items.iter().enumerate() {
+            let Some(file) = &item.response.config_file_name else { continue };
             if !(item.targets.contains(&target) && (is_required || item.is_stored)) {
                 continue;
             }
             match self.retries.run(|| self.read_configuration(item)).await {
                 Ok(Some((bytes, outcome))) => {
-                    needs.read(file, &bytes);
-                    fetched.extend((outcome != CacheOutcome::Present).then_some(at));
+                    dependencies.read(file, &bytes);
+                    fetched_items.extend((outcome != CacheOutcome::Present).then_some(index));
                 }
                 Err(error) if is_required || error.is_fatal() => return Err(error),
                 Ok(None) | Err(_) => self.observer.warn(&unreadable_warning(model, file)),
             }
         }
-        Ok(Reading { needs: needs.finish(), fetched })
+        Ok(Reading { dependencies: dependencies.finish(), fetched_items })
     }
 
     /// Fetches a configuration file, and returns its content and whether it was a cache hit. Returns `None` if the file is too large.
@@ -139,19 +147,19 @@ impl Warming<'_> {
         &self,
         item: &WarmItem,
     ) -> Result<Option<(Vec<u8>, CacheOutcome)>, WarmError> {
-        if item.wanted.len.is_some_and(|len| len > MAX_CONFIGURATION_BYTES) {
+        if item.response.len.is_some_and(|len| len > MAX_CONFIGURATION_BYTES) {
             return Ok(None);
         }
-        let request = &item.wanted.request;
+        let request = &item.response.request;
         let mut bytes = Vec::new();
-        let keep = |chunk: &[u8]| {
+        let append_chunk = |chunk: &[u8]| {
             if (bytes.len() + chunk.len()) as u64 > MAX_CONFIGURATION_BYTES {
                 return Err(WarmError::unusable(&request.path, "is too long for a configuration"));
             }
             bytes.extend_from_slice(chunk);
             Ok(())
         };
-        let (receipt, _) = self.requests.open(request).await?.read(keep).await?;
+        let (receipt, _) = self.requests.open(request).await?.read(append_chunk).await?;
         Ok(Some((bytes, receipt.outcome)))
     }
 }
