@@ -17,10 +17,10 @@ pub struct CacheBuilder {
     /// The size of the file in bytes. `None`: the size of the existing file, or [`DEFAULT_SIZE`] for a new one.
     pub(crate) size: Option<u64>,
     /// The size as a percentage of the free space. Used only if `size` is `None`.
-    pub(crate) size_share: Option<u8>,
+    pub(crate) size_percent: Option<u8>,
     pub(crate) block_size: u32,
     pub(crate) ttl: Duration,
-    pub(crate) io: IoMode,
+    pub(crate) io_mode: IoMode,
     pub(crate) format: bool,
     /// Whether the file is reformatted even if it holds a valid cache.
     pub(crate) erase: bool,
@@ -37,7 +37,7 @@ pub struct CacheBuilder {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) observer: Arc<dyn Observer>,
     /// The memory pools shared by all disks of a multi-disk cache. `None`: this cache creates separate pools.
-    pub(crate) memory: Option<MemoryPools>,
+    pub(crate) memory_pools: Option<MemoryPools>,
 }
 
 /// The lower bound on the default memory limit of the index, in bytes.
@@ -62,16 +62,16 @@ impl CacheBuilder {
         Self {
             path: path.to_path_buf(),
             size: None,
-            size_share: None,
+            size_percent: None,
             block_size: 4096,
             ttl: Duration::ZERO,
-            io: IoMode::Auto,
+            io_mode: IoMode::Auto,
             format: false,
             erase: false,
             max_object: None,
             average_object: None,
             index_memory: None,
-            memory: None,
+            memory_pools: None,
             verify_ahead: 64 << 20,
             scrub_rate: 0,
             zero_copy: ZeroCopyConfig::default(),
@@ -96,7 +96,7 @@ impl CacheBuilder {
     #[doc(hidden)]
     #[must_use]
     pub fn size_share(mut self, percent: u8) -> Self {
-        self.size_share = Some(percent.min(100));
+        self.size_percent = Some(percent.min(100));
         self
     }
 
@@ -117,14 +117,14 @@ impl CacheBuilder {
     /// The I/O backend (default [`IoMode::Auto`]).
     #[must_use]
     pub fn io(mut self, mode: IoMode) -> Self {
-        self.io = mode;
+        self.io_mode = mode;
         self
     }
 
     /// Sets whether to reformat an existing file that is not a cache, is damaged, or has a newer format version (default: `false`).
     #[must_use]
-    pub fn format(mut self, yes: bool) -> Self {
-        self.format = yes;
+    pub fn format(mut self, enabled: bool) -> Self {
+        self.format = enabled;
         self
     }
 
@@ -185,8 +185,8 @@ impl CacheBuilder {
 
     /// Sets how long a write waits for disk space that readers are still using (default 5 s).
     #[must_use]
-    pub fn pin_wait(mut self, wait: Duration) -> Self {
-        self.pin_wait = wait;
+    pub fn pin_wait(mut self, timeout: Duration) -> Self {
+        self.pin_wait = timeout;
         self
     }
 

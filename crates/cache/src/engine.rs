@@ -41,7 +41,7 @@ impl Engine {
         let durable = Arc::new(durable);
         let WriteSide { disk, catalog, reads, committer, .. } = &*writes;
         let listing = Arc::new(ListContext {
-            keys: durable.keys.clone(),
+            key_index: durable.keys.clone(),
             catalog: catalog.clone(),
             reads: reads.clone(),
             writes: writes.clone(),

@@ -34,7 +34,7 @@ pub struct ObjectMeta {
 
 impl ObjectMeta {
     pub(crate) fn is_expired(&self, now_ms: u64) -> bool {
-        self.expires_ms.is_some_and(|end| now_ms >= end)
+        self.expires_ms.is_some_and(|expires_ms| now_ms >= expires_ms)
     }
 }
 

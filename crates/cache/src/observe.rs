@@ -25,10 +25,10 @@ pub enum Removal {
 pub trait Observer: fmt::Debug + Send + Sync + 'static {
     /// Called after an object was stored, including when it replaced an object with the same key.
     fn stored(&self, key: &str, meta: &ObjectMeta);
-    /// Called after an object has left the cache, with the reason in `why`.
-    fn removed(&self, key: &str, why: Removal);
+    /// Called after an object has left the cache, with the reason in `reason`.
+    fn removed(&self, key: &str, reason: Removal);
     /// Called once per purge, not once per purged object.
-    fn purged(&self, what: &Purge);
+    fn purged(&self, purge: &Purge);
 }
 
 /// Ignores all changes.
@@ -37,6 +37,6 @@ pub(crate) struct NoObserver;
 
 impl Observer for NoObserver {
     fn stored(&self, _key: &str, _meta: &ObjectMeta) {}
-    fn removed(&self, _key: &str, _why: Removal) {}
-    fn purged(&self, _what: &Purge) {}
+    fn removed(&self, _key: &str, _reason: Removal) {}
+    fn purged(&self, _purge: &Purge) {}
 }

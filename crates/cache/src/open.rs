@@ -63,37 +63,40 @@ pub(crate) struct UnstartedCache {
 /// The number of threads for blocking disk I/O.
 const IO_THREADS: usize = 8;
 
-/// Opens a cache. Tests use `device` to wrap the file for fault injection. Blocks.
+/// Opens a cache. Tests use `wrap_device` to wrap the file for fault injection. Blocks.
 pub(crate) fn open(
     builder: CacheBuilder,
-    device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
+    wrap_device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
 ) -> Result<UnstartedCache, CacheError> {
-    let started = Instant::now();
-    let (size, planned) = plan_layout(&builder)?;
-    let portable = builder.io == IoMode::Portable;
-    let opened = CacheFile::open(&builder.path, size, FileAccess { portable })?;
+    let started_at = Instant::now();
+    let (size, planned_layout) = plan_layout(&builder)?;
+    let is_portable = builder.io_mode == IoMode::Portable;
+    let opened = CacheFile::open(&builder.path, size, FileAccess { portable: is_portable })?;
     let mut file = opened.file;
-    let fresh = opened.fresh;
-    let memory = builder.memory.clone().map_or_else(MemoryPools::new, Ok)?;
+    let is_new_file = opened.is_new;
+    let memory = builder.memory_pools.clone().map_or_else(MemoryPools::new, Ok)?;
     let buffers = memory.short.clone();
-    let found = existing_superblock(&file, &builder, &planned, fresh, &buffers)?;
-    let formatted = found.is_none();
-    let mut superblock = match found {
-        Some(found) => found,
-        None => format(&file, planned, &builder, &buffers)?,
+    let old_superblock =
+        existing_superblock(&file, &builder, &planned_layout, is_new_file, &buffers)?;
+    let was_formatted = old_superblock.is_none();
+    let mut superblock = match old_superblock {
+        Some(old_superblock) => old_superblock,
+        None => format(&file, planned_layout, &builder, &buffers)?,
     };
-    let share =
-        || builder.size_share.map(|_| clamp_to_max_size(size, &superblock.layout, &builder.path));
-    if let Some(size) = builder.size.or_else(share).filter(|size| *size > superblock.layout.size) {
+    let size_from_share =
+        || builder.size_percent.map(|_| clamp_to_max_size(size, &superblock.layout, &builder.path));
+    if let Some(size) =
+        builder.size.or_else(size_from_share).filter(|size| *size > superblock.layout.size)
+    {
         grow(&mut file, &mut superblock, size, &builder, &buffers)?;
     }
-    let hazard = probe(&mut file, &buffers, superblock.layout.probe, portable);
-    if !portable && hazard.coherent {
+    let rewrite_safety = probe(&mut file, &buffers, superblock.layout.probe_offset, is_portable);
+    if !is_portable && rewrite_safety.is_coherent {
         file.map().map_err(map_io_error(&builder, "mapping the cache file"))?;
     }
-    let recovered = restore(&file, &mut superblock, &builder, &buffers, formatted)?;
-    let backend = Backend::from_file(&builder, file, hazard, device)?;
-    assemble(builder, backend, memory, &superblock, recovered, started)
+    let recovered = restore(&file, &mut superblock, &builder, &buffers, was_formatted)?;
+    let backend = Backend::from_file(&builder, file, rewrite_safety, wrap_device)?;
+    assemble(builder, backend, memory, &superblock, recovered, started_at)
 }
 
 /// Opens a cache on a simulated `device` instead of a file, for tests. Blocks.
@@ -102,22 +105,28 @@ pub(crate) fn open_on(
     builder: CacheBuilder,
     device: Arc<dyn Device>,
 ) -> Result<UnstartedCache, CacheError> {
-    let started = Instant::now();
-    let memory = builder.memory.clone().map_or_else(MemoryPools::new, Ok)?;
+    let started_at = Instant::now();
+    let memory = builder.memory_pools.clone().map_or_else(MemoryPools::new, Ok)?;
     let buffers = memory.short.clone();
-    let (_, planned) = plan_layout(&builder)?;
-    let found = existing_superblock(&*device, &builder, &planned, false, &buffers)?;
-    let formatted = found.is_none();
-    let mut superblock = found.map_or_else(|| format(&*device, planned, &builder, &buffers), Ok)?;
-    let recovered = restore(&*device, &mut superblock, &builder, &buffers, formatted)?;
+    let (_, planned_layout) = plan_layout(&builder)?;
+    let old_superblock = existing_superblock(&*device, &builder, &planned_layout, false, &buffers)?;
+    let was_formatted = old_superblock.is_none();
+    let mut superblock =
+        old_superblock.map_or_else(|| format(&*device, planned_layout, &builder, &buffers), Ok)?;
+    let recovered = restore(&*device, &mut superblock, &builder, &buffers, was_formatted)?;
     // Leave these threads at normal priority. With the usual low priority, a busy machine would delay every step of a simulation.
-    let blocking = Arc::new(
+    let blocking_pool = Arc::new(
         BlockingPool::with_start(2, || {}).map_err(map_io_error(&builder, "starting a thread"))?,
     );
-    let io = Arc::new(StandardEngine::new("portable", device.clone(), blocking.clone()));
-    let backend =
-        Backend { device, io, blocking, place: FileAtPath::nowhere(), sendfile_safe: false };
-    assemble(builder, backend, memory, &superblock, recovered, started)
+    let io = Arc::new(StandardEngine::new("portable", device.clone(), blocking_pool.clone()));
+    let backend = Backend {
+        device,
+        io,
+        blocking: blocking_pool,
+        place: FileAtPath::nowhere(),
+        sendfile_safe: false,
+    };
+    assemble(builder, backend, memory, &superblock, recovered, started_at)
 }
 
 /// A cache's storage device, with the I/O engine and thread pool that access it.
@@ -133,77 +142,85 @@ impl Backend {
     fn from_file(
         builder: &CacheBuilder,
         file: CacheFile,
-        hazard: RewriteSafety,
-        device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
+        rewrite_safety: RewriteSafety,
+        wrap_device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
     ) -> Result<Self, CacheError> {
-        let place = FileAtPath::from_file(&builder.path, &file)
+        let file_at_path = FileAtPath::from_file(&builder.path, &file)
             .map_err(map_io_error(builder, "measuring the cache file"))?;
         let file = Arc::new(file);
-        let blocking = Arc::new(
+        let blocking_pool = Arc::new(
             BlockingPool::new(IO_THREADS).map_err(map_io_error(builder, "starting a thread"))?,
         );
-        let io = start_engine(builder.io, &file, &blocking)?;
-        Ok(Self { device: device(file), io, blocking, place, sendfile_safe: hazard.sendfile_safe })
+        let io = start_engine(builder.io_mode, &file, &blocking_pool)?;
+        Ok(Self {
+            device: wrap_device(file),
+            io,
+            blocking: blocking_pool,
+            place: file_at_path,
+            sendfile_safe: rewrite_safety.is_sendfile_safe,
+        })
     }
 }
 
 fn map_io_error(
     builder: &CacheBuilder,
-    what: &'static str,
+    operation: &'static str,
 ) -> impl FnOnce(io::Error) -> CacheError {
-    move |source| CacheError::Io { what, path: builder.path.clone(), source }
+    move |source| CacheError::Io { what: operation, path: builder.path.clone(), source }
 }
 
 /// Reads an existing cache's superblock, and repairs a damaged or stale copy. Returns `None` if the device must be formatted, as a newly
-/// created (`fresh`) file must.
+/// created (`is_new_file`) file must.
 fn existing_superblock(
     device: &dyn Device,
     builder: &CacheBuilder,
-    planned: &FileLayout,
-    fresh: bool,
+    planned_layout: &FileLayout,
+    is_new_file: bool,
     buffers: &LargeBufferPool,
 ) -> Result<Option<Superblock>, CacheError> {
-    let Some((found, differs)) = read_superblock(device, builder, planned, fresh)? else {
+    let Some((superblock, needs_repair)) =
+        read_superblock(device, builder, planned_layout, is_new_file)?
+    else {
         return Ok(None);
     };
-    let found = check_superblock(found, builder)?;
-    if differs {
+    let superblock = check_superblock(superblock, builder)?;
+    if needs_repair {
         tracing::warn!(path = %builder.path.display(), "one copy of the superblock was damaged or stale; writing it anew");
-        write_superblock(device, &found, buffers)
+        write_superblock(device, &superblock, buffers)
             .map_err(map_io_error(builder, "writing the superblock"))?;
     }
-    Ok(Some(found))
+    Ok(Some(superblock))
 }
 
-/// Recovers the index from the device. Rewrites the superblock if its format version is old or the journal was lost. `formatted` means that
+/// Recovers the index from the device. Rewrites the superblock if its format version is old or the journal was lost. `was_formatted` means that
 /// the device was just formatted, so missing metadata is not damage.
 fn restore(
     device: &dyn Device,
     superblock: &mut Superblock,
     builder: &CacheBuilder,
     buffers: &LargeBufferPool,
-    formatted: bool,
+    was_formatted: bool,
 ) -> Result<RecoveredState, CacheError> {
     let Superblock { layout, secret, epoch, .. } = *superblock;
     let has_keeps = |index: &_| !keeps::used_slots(index, &layout, &secret).is_empty();
     let mut recovered = recover(device, &layout, epoch, builder.index_memory, has_keeps)
         .map_err(map_io_error(builder, "recovering the index"))?;
-    for what in recovered.damage.iter().filter(|_| !formatted) {
+    for what in recovered.damage.iter().filter(|_| !was_formatted) {
         tracing::warn!(path = %builder.path.display(), what, "damaged metadata");
     }
-    let upgraded = superblock.version < VERSION;
-    if upgraded {
+    let needs_upgrade = superblock.version < VERSION;
+    if needs_upgrade {
         // The format is upgraded only after recovery has read everything that the older version wrote. From here on, the older version
         // refuses the file.
         tracing::info!(path = %builder.path.display(), from = superblock.version, to = VERSION, "the cache file has a new format now; its objects stay");
     }
-    if recovered.journal.lost && !formatted {
+    if recovered.resume_point.has_lost_changes && !was_formatted {
         superblock.epoch = superblock.epoch.wrapping_add(1);
         // Start this epoch's segment sequence numbers in a new range, because data on disk still carries the numbers of earlier epochs. A
         // sequence number has 40 bits.
-        recovered.map.skip_seq_to((superblock.epoch % 256) << 31);
+        recovered.space_map.skip_seq_to((superblock.epoch % 256) << 31);
     }
-    if upgraded || recovered.journal.lost && !formatted {
+    if needs_upgrade || recovered.resume_point.has_lost_changes && !was_formatted {
         write_superblock(device, superblock, buffers)
             .map_err(map_io_error(builder, "writing the superblock"))?;
     }
@@ -212,14 +229,15 @@ fn restore(
 
 /// The default size of a new cache: a whole block device, or [`DEFAULT_SIZE`].
 fn default_size(builder: &CacheBuilder) -> u64 {
-    let device = file::block_device_len(&builder.path).unwrap_or(0);
-    let whole = device / u64::from(builder.block_size.max(1)) * u64::from(builder.block_size);
-    if whole > 0 { whole } else { DEFAULT_SIZE }
+    let device_len = file::block_device_len(&builder.path).unwrap_or(0);
+    let aligned_len =
+        device_len / u64::from(builder.block_size.max(1)) * u64::from(builder.block_size);
+    if aligned_len > 0 { aligned_len } else { DEFAULT_SIZE }
 }
 
 /// The size and layout that a new cache would have.
 pub(crate) fn plan_layout(builder: &CacheBuilder) -> Result<(u64, FileLayout), CacheError> {
-    let size = match (builder.size, builder.size_share) {
+    let size = match (builder.size, builder.size_percent) {
         (Some(size), _) => size,
         (None, Some(percent)) => share_of_space(&builder.path, percent)
             .map_err(map_io_error(builder, "measuring the free space for the cache file"))?,
@@ -239,21 +257,21 @@ fn geometry_error(error: &FormatError) -> CacheError {
 }
 
 /// Reads both copies of the superblock. Returns the newest valid copy, and `true` if the other copy needs repair. Returns `None` if the
-/// file must be formatted, as a newly created (`fresh`) file must.
+/// file must be formatted, as a newly created (`is_new_file`) file must.
 fn read_superblock(
     file: &dyn Device,
     builder: &CacheBuilder,
-    planned: &FileLayout,
-    fresh: bool,
+    planned_layout: &FileLayout,
+    is_new_file: bool,
 ) -> Result<Option<(Superblock, bool)>, CacheError> {
-    if fresh || builder.erase {
+    if is_new_file || builder.erase {
         return Ok(None);
     }
     let path = || builder.path.clone();
-    let mut ours = false;
-    let mut newer = None;
-    let mut blank = true;
-    let mut sound: Vec<Superblock> = Vec::new();
+    let mut is_cache_file = false;
+    let mut newer_format = None;
+    let mut is_blank = true;
+    let mut valid_copies: Vec<Superblock> = Vec::new();
     for offset in [0, BLOCK_BYTES] {
         let mut block = [0; BLOCK];
         if file.len() >= offset + BLOCK_BYTES
@@ -262,42 +280,44 @@ fn read_superblock(
             // Carry on, because the other copy may be readable. If both are unreadable, the file must count as a damaged cache, so that it
             // is not formatted as a blank file.
             tracing::warn!(path = %builder.path.display(), %error, "a superblock cannot be read");
-            blank = false;
-            ours = true;
+            is_blank = false;
+            is_cache_file = true;
             continue;
         }
-        blank &= block.iter().all(|byte| *byte == 0);
-        ours |= Superblock::has_magic(&block);
+        is_blank &= block.iter().all(|byte| *byte == 0);
+        is_cache_file |= Superblock::has_magic(&block);
         match Superblock::decode(&block) {
-            Ok(superblock) => sound.push(superblock),
+            Ok(superblock) => valid_copies.push(superblock),
             Err(
                 error @ (FormatError::NewerVersion { .. } | FormatError::UnknownFeature { .. }),
-            ) => newer = Some(error.to_string()),
+            ) => newer_format = Some(error.to_string()),
             Err(_) => {}
         }
     }
-    let differs = sound.len() < 2 || sound.first() != sound.last();
+    let needs_repair = valid_copies.len() < 2 || valid_copies.first() != valid_copies.last();
     // Sort the newer copy first. The copies differ in version or size if an upgrade or resize was interrupted between their writes.
-    sound.sort_by_key(|found| std::cmp::Reverse((found.version, found.layout.size)));
+    valid_copies.sort_by_key(|found| std::cmp::Reverse((found.version, found.layout.size)));
     if builder.format {
         // The `format` option erases only an unusable file. Otherwise, leaving the option set would empty the cache at every start.
-        let usable = sound.into_iter().next().filter(|found| {
-            newer.is_none()
+        let usable_copy = valid_copies.into_iter().next().filter(|found| {
+            newer_format.is_none()
                 && builder.size.is_none_or(|size| size == found.layout.size)
-                && found.layout.block_size == planned.block_size
+                && found.layout.block_size == planned_layout.block_size
         });
-        if usable.is_none() {
+        if usable_copy.is_none() {
             tracing::warn!(path = %builder.path.display(), "the file is erased, because it is not a usable cache of this size and block size");
         }
-        return Ok(usable.map(|found| (found, differs)));
+        return Ok(usable_copy.map(|found| (found, needs_repair)));
     }
-    match (newer, ours) {
-        (None, _) if !sound.is_empty() => Ok(Some((sound.swap_remove(0), differs))),
+    match (newer_format, is_cache_file) {
+        (None, _) if !valid_copies.is_empty() => {
+            Ok(Some((valid_copies.swap_remove(0), needs_repair)))
+        }
         // Refuse the file even if the other superblock copy is valid, because a newer program has begun to upgrade it.
         (Some(found), _) => Err(CacheError::NewerFormat { path: path(), found }),
         (None, true) => Err(CacheError::Damaged { path: path() }),
         // An earlier process was killed after preallocating the file but before writing to it, so the file is safe to format.
-        (None, false) if blank && is_all_zero(file).unwrap_or(false) => Ok(None),
+        (None, false) if is_blank && is_all_zero(file).unwrap_or(false) => Ok(None),
         (None, false) => Err(CacheError::Foreign { path: path() }),
     }
 }
@@ -310,22 +330,29 @@ fn is_all_zero(file: &dyn Device) -> io::Result<bool> {
 }
 
 /// Checks the superblock against the settings. Fails if the block size differs, or if the existing cache is larger than the requested size.
-fn check_superblock(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, CacheError> {
-    let differs = |what, value: u64, on_disk: u64| {
+fn check_superblock(
+    superblock: Superblock,
+    builder: &CacheBuilder,
+) -> Result<Superblock, CacheError> {
+    let mismatch_error = |what, value: u64, on_disk: u64| {
         let path = builder.path.display();
         let reason = format!(
             "{path} was made with {on_disk}; give that value, which preserves all that it stores and keeps. To change it, see docs/guides/disks.md#start-empty"
         );
         Err(CacheError::Geometry { what, value, reason })
     };
-    let layout = &found.layout;
+    let layout = &superblock.layout;
     if let Some(size) = builder.size.filter(|size| *size < layout.size) {
-        return differs("cache size", size, layout.size);
+        return mismatch_error("cache size", size, layout.size);
     }
     if layout.block_size != builder.block_size {
-        return differs("block size", u64::from(builder.block_size), u64::from(layout.block_size));
+        return mismatch_error(
+            "block size",
+            u64::from(builder.block_size),
+            u64::from(layout.block_size),
+        );
     }
-    Ok(found)
+    Ok(superblock)
 }
 
 /// Grows the cache file to `size` bytes by appending free regions. A crash may leave the file longer than its superblock says, which is
@@ -358,7 +385,7 @@ fn format(
     builder: &CacheBuilder,
     buffers: &LargeBufferPool,
 ) -> Result<Superblock, CacheError> {
-    let failed = |source| CacheError::Io {
+    let io_error = |source| CacheError::Io {
         what: "formatting the cache file",
         path: builder.path.clone(),
         source,
@@ -372,7 +399,7 @@ fn format(
         return Err(CacheError::Geometry { what: "cache size", value: layout.size, reason });
     }
     let mut secret = [0; 16];
-    getrandom::fill(&mut secret).map_err(|error| failed(io::Error::other(error)))?;
+    getrandom::fill(&mut secret).map_err(|error| io_error(io::Error::other(error)))?;
     // Use the current time as the epoch, so that journal blocks left by an earlier cache in this file do not match it.
     let epoch = builder.clock.now_ms().max(1);
     let superblock = Superblock {
@@ -384,7 +411,7 @@ fn format(
         version: VERSION,
         roster: Vec::new(),
     };
-    write_superblock(file, &superblock, buffers).map_err(failed)?;
+    write_superblock(file, &superblock, buffers).map_err(io_error)?;
     Ok(superblock)
 }
 
@@ -403,34 +430,34 @@ pub(crate) fn write_superblock(
     Ok(())
 }
 
-/// Tests whether direct I/O and `sendfile` work safely on this file, by writing at the file offset `scratch`. Disables direct I/O if it
-/// fails. In `portable` mode, skips the test and reports nothing as safe.
+/// Tests whether direct I/O and `sendfile` work safely on this file, by writing at the file offset `scratch_offset`. Disables direct I/O if it
+/// fails. In `is_portable` mode, skips the test and reports nothing as safe.
 fn probe(
     file: &mut CacheFile,
     buffers: &LargeBufferPool,
-    scratch: u64,
-    portable: bool,
+    scratch_offset: u64,
+    is_portable: bool,
 ) -> RewriteSafety {
-    let none = RewriteSafety { coherent: false, sendfile_safe: false };
-    if portable {
-        return none;
+    let nothing_safe = RewriteSafety { is_coherent: false, is_sendfile_safe: false };
+    if is_portable {
+        return nothing_safe;
     }
     let probe_len = usize::try_from(PROBE_BYTES).unwrap_or(BLOCK);
     let attempt = |file: &CacheFile| {
         let mut buffer = buffers.acquire(probe_len).map_err(io::Error::other)?;
-        probe_rewrite_safety(file, &mut buffer, scratch)
+        probe_rewrite_safety(file, &mut buffer, scratch_offset)
     };
     match attempt(file) {
-        Ok(hazard) => hazard,
+        Ok(rewrite_safety) => rewrite_safety,
         // Some network and overlay file systems accept `O_DIRECT` and then refuse each write.
         Err(error) if file.is_direct() => {
             tracing::warn!(%error, "direct writes are refused here; writing through the page cache");
             file.disable_direct_io();
-            attempt(file).unwrap_or(none)
+            attempt(file).unwrap_or(nothing_safe)
         }
         Err(error) => {
             tracing::warn!(%error, "the zero-copy probe failed; serving by copy");
-            none
+            nothing_safe
         }
     }
 }
@@ -440,12 +467,12 @@ fn start_engine(
     file: &Arc<CacheFile>,
     pool: &Arc<BlockingPool>,
 ) -> Result<Arc<dyn IoEngine>, CacheError> {
-    let standard = |name| {
+    let standard_engine = |name| {
         Ok(Arc::new(StandardEngine::new(name, file.clone(), pool.clone())) as Arc<dyn IoEngine>)
     };
     match mode {
-        IoMode::Standard => standard("standard"),
-        IoMode::Portable => standard("portable"),
+        IoMode::Standard => standard_engine("standard"),
+        IoMode::Portable => standard_engine("portable"),
         IoMode::Auto | IoMode::IoUring => match start_uring(file) {
             Ok(engine) => Ok(engine),
             Err(source) if mode == IoMode::IoUring => {
@@ -453,7 +480,7 @@ fn start_engine(
             }
             Err(error) => {
                 tracing::info!(%error, "no io_uring here; using the standard backend");
-                standard("standard")
+                standard_engine("standard")
             }
         },
     }
@@ -467,9 +494,9 @@ fn start_uring(file: &Arc<CacheFile>) -> io::Result<Arc<dyn IoEngine>> {
 fn build_pin_table(map: &SpaceMap, regions: u32) -> PinTable {
     let pins = PinTable::new(regions);
     for segment in map.segments() {
-        pins.open(segment.first, segment.regions, segment.seq);
-        if !segment.open {
-            pins.seal(segment.first);
+        pins.open(segment.first_region, segment.region_count, segment.seq);
+        if !segment.is_open {
+            pins.seal(segment.first_region);
         }
     }
     pins
@@ -481,24 +508,30 @@ fn assemble(
     memory: MemoryPools,
     superblock: &Superblock,
     recovered: RecoveredState,
-    started: Instant,
+    started_at: Instant,
 ) -> Result<UnstartedCache, CacheError> {
     let Superblock { epoch, secret, layout, .. } = *superblock;
-    let Backend { device, io, blocking, place, sendfile_safe } = backend;
+    let Backend {
+        device,
+        io,
+        blocking: blocking_pool,
+        place: file_at_path,
+        sendfile_safe: is_sendfile_safe,
+    } = backend;
     let (mapped, direct) =
         device.file().map_or((false, false), |file| (file.is_mapped(), file.is_direct()));
-    let (committer, commits) = Committer::new(epoch, &recovered.journal);
-    let (packer, needles) = PackQueue::new();
-    let sendfile = mapped && sendfile_safe;
+    let (committer, commits) = Committer::new(epoch, &recovered.resume_point);
+    let (packer, small_objects) = PackQueue::new();
+    let sendfile = mapped && is_sendfile_safe;
     let orphans = Arc::new(OrphanQueue::default());
-    if let Some(search) = recovered.separated {
+    if let Some(search) = recovered.orphan_search {
         orphans.start_search(search);
     }
     let recovered_objects = recovered.index.client_objects();
     let index_limit = recovered.index_memory;
     let max_entries = layout.max_entries().min(table::entries_in(index_limit));
     let RecoveredPurges { generation, rules } = recovered.purges;
-    let pins = build_pin_table(&recovered.map, layout.regions);
+    let pins = build_pin_table(&recovered.space_map, layout.regions);
     let counters = Arc::new(CacheCounters::default());
     let disk = Arc::new(Disk {
         pack_tail: Arc::default(),
@@ -507,7 +540,7 @@ fn assemble(
         align: layout.align(),
         device,
         io,
-        blocking,
+        blocking_pool,
         memory,
         counters: counters.clone(),
         failed_flushes: Mutex::default(),
@@ -517,10 +550,10 @@ fn assemble(
         secret,
         index: recovered.index,
         max_entries,
-        segments: SegmentAllocator::new(recovered.map, pins, layout.regions),
+        segments: SegmentAllocator::new(recovered.space_map, pins, layout.regions),
         rules: PurgeRules::new(generation, rules, layout.max_rule_bytes()),
         descriptions: DescriptionCache::new(builder.metadata_cache),
-        dropped: DroppedEntries::default(),
+        dropped_entries: DroppedEntries::default(),
         claims: BodyClaims::new(orphans.clone()),
         orphans,
         ghosts: GhostTable::new(layout.capacity(), max_entries),
@@ -532,9 +565,9 @@ fn assemble(
     let tracks_pages = disk.mapped_file().is_some_and(CacheFile::tracks_pages);
     let zero_copy = ZeroCopyManager::new(builder.zero_copy, tracks_pages, sendfile);
     let reads =
-        ReadSide::new(disk.clone(), catalog.clone(), zero_copy, builder.verify_ahead, started);
+        ReadSide::new(disk.clone(), catalog.clone(), zero_copy, builder.verify_ahead, started_at);
     let committer = Arc::new(committer);
-    let largest_possible = layout.capacity() / 8 * 7;
+    let max_storable_bytes = layout.capacity() / 8 * 7;
     let writes = WriteSide {
         disk: disk.clone(),
         catalog: catalog.clone(),
@@ -542,17 +575,18 @@ fn assemble(
         committer: committer.clone(),
         packer,
         budget: UploadBudget::new(&layout),
-        kept_budget: UploadBudget::with_capacity(catalog.keeps.limits.bytes / 3 * 4),
+        kept_budget: UploadBudget::with_capacity(catalog.keeps.limits.max_bytes / 3 * 4),
         parts_placed: 0.into(),
-        ttl: builder.ttl,
-        max_object: builder.max_object.unwrap_or(layout.size / 4).min(largest_possible),
-        largest_possible,
+        default_ttl: builder.ttl,
+        max_object: builder.max_object.unwrap_or(layout.size / 4).min(max_storable_bytes),
+        max_storable_bytes,
         pin_wait: builder.pin_wait,
     };
-    let keys = Arc::new(KeyIndex::new(recovered.stored));
-    let durable = DurableState { disk, catalog, committer, keys, checkpointing: Mutex::default() };
+    let keys = Arc::new(KeyIndex::new(recovered.key_write_count));
+    let durable =
+        DurableState { disk, catalog, committer, keys, checkpoint_lock: Mutex::default() };
     let engine = Engine::new(writes, durable)?;
-    if recovered.journal.gap {
+    if recovered.resume_point.has_gap {
         // Overwrite both checkpoint slots, so that no later recovery can start from before the gap in the journal.
         for _ in 0..2 {
             checkpoint::write(&engine.durable)
@@ -572,12 +606,12 @@ fn assemble(
         index_limit,
         max_object: engine.writes.max_object,
         recovered_objects,
-        recovery_us: u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX),
+        recovery_us: u64::try_from(started_at.elapsed().as_micros()).unwrap_or(u64::MAX),
     };
     Ok(UnstartedCache {
         engine,
-        place,
-        queues: ThreadQueues { commits, needles },
+        place: file_at_path,
+        queues: ThreadQueues { commits, small_objects },
         info,
         scrub_rate: builder.scrub_rate,
     })

@@ -47,11 +47,11 @@ fn parse_program_ranges(maps: &str) -> impl Iterator<Item = Range<usize>> + '_ {
     maps.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
         let addresses = fields.next()?;
-        let access = fields.next()?;
+        let permissions = fields.next()?;
         // Skip the offset, device and inode to reach the path. Accepting only private mappings excludes the cache file, which is mapped as
         // shared.
-        let of_file = fields.nth(3).is_some_and(|path| path.starts_with('/'));
-        if !of_file || !matches!(access, "r--p" | "r-xp") {
+        let is_file_backed = fields.nth(3).is_some_and(|path| path.starts_with('/'));
+        if !is_file_backed || !matches!(permissions, "r--p" | "r-xp") {
             return None;
         }
         let (start, end) = addresses.split_once('-')?;

@@ -17,54 +17,56 @@ pub(crate) struct Receiver<T>(Arc<Queue<T>>);
 
 struct Queue<T> {
     state: Mutex<State<T>>,
-    filled: Condvar,
-    emptied: Condvar,
-    limit: usize,
+    not_empty: Condvar,
+    not_full: Condvar,
+    capacity: usize,
 }
 
 struct State<T> {
     items: VecDeque<T>,
     /// Whether [`Receiver::wait_for_batch`] must return immediately instead of waiting for a larger batch.
-    urgent: bool,
+    is_urgent: bool,
     /// Whether a receiver waits in [`Receiver::wait_for_batch`] for more items.
-    gathering: bool,
-    closed: bool,
+    awaits_batch: bool,
+    is_closed: bool,
 }
 
 /// The number of queued items at which [`Receiver::wait_for_batch`] stops waiting.
 const FULL_BATCH_ITEMS: usize = 64;
 
-/// Creates a queue that holds at most `limit` items.
-pub(crate) fn bounded<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
+/// Creates a queue that holds at most `capacity` items.
+pub(crate) fn bounded<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     let state = Mutex::new(State {
         items: VecDeque::new(),
-        urgent: false,
-        gathering: false,
-        closed: false,
+        is_urgent: false,
+        awaits_batch: false,
+        is_closed: false,
     });
-    let queue = Arc::new(Queue { state, filled: Condvar::new(), emptied: Condvar::new(), limit });
+    let queue =
+        Arc::new(Queue { state, not_empty: Condvar::new(), not_full: Condvar::new(), capacity });
     (Sender(queue.clone()), Receiver(queue))
 }
 
 impl<T> Queue<T> {
     fn close(&self) -> MutexGuard<'_, State<T>> {
         let mut state = self.state.lock();
-        state.closed = true;
-        self.filled.notify_all();
-        self.emptied.notify_all();
+        state.is_closed = true;
+        self.not_empty.notify_all();
+        self.not_full.notify_all();
         state
     }
 
     fn add(&self, mut state: MutexGuard<'_, State<T>>, item: T, is_urgent: bool) -> Result<(), T> {
-        if state.closed || state.items.len() >= self.limit {
+        if state.is_closed || state.items.len() >= self.capacity {
             return Err(item);
         }
         state.items.push_back(item);
-        state.urgent |= is_urgent;
-        let sleeps_on = state.gathering && !state.urgent && state.items.len() < FULL_BATCH_ITEMS;
+        state.is_urgent |= is_urgent;
+        let skip_wakeup =
+            state.awaits_batch && !state.is_urgent && state.items.len() < FULL_BATCH_ITEMS;
         drop(state);
-        if !sleeps_on {
-            self.filled.notify_one();
+        if !skip_wakeup {
+            self.not_empty.notify_one();
         }
         Ok(())
     }
@@ -80,8 +82,8 @@ impl<T> Sender<T> {
     /// [`Receiver::wait_for_batch`]. Returns the item as an error if the queue is closed.
     pub(crate) fn send_with_urgency(&self, item: T, is_urgent: bool) -> Result<(), T> {
         let mut state = self.0.state.lock();
-        while state.items.len() >= self.0.limit && !state.closed {
-            self.0.emptied.wait(&mut state);
+        while state.items.len() >= self.0.capacity && !state.is_closed {
+            self.0.not_full.wait(&mut state);
         }
         self.0.add(state, item, is_urgent)
     }
@@ -90,18 +92,18 @@ impl<T> Sender<T> {
     pub(crate) fn send_all(&self, items: Vec<T>) {
         let mut state = self.0.state.lock();
         for item in items {
-            while state.items.len() >= self.0.limit && !state.closed {
-                self.0.filled.notify_one();
-                self.0.emptied.wait(&mut state);
+            while state.items.len() >= self.0.capacity && !state.is_closed {
+                self.0.not_empty.notify_one();
+                self.0.not_full.wait(&mut state);
             }
-            if state.closed {
+            if state.is_closed {
                 return drop(state);
             }
             state.items.push_back(item);
         }
-        state.urgent = true;
+        state.is_urgent = true;
         drop(state);
-        self.0.filled.notify_one();
+        self.0.not_empty.notify_one();
     }
 
     /// Enqueues `item` without blocking. Returns the item as an error if the queue is full or closed.
@@ -112,9 +114,9 @@ impl<T> Sender<T> {
     /// Makes the current or next [`Receiver::wait_for_batch`] call return immediately instead of waiting for a larger batch.
     pub(crate) fn end_batch_wait(&self) {
         let mut state = self.0.state.lock();
-        state.urgent = true;
-        if state.gathering {
-            self.0.filled.notify_one();
+        state.is_urgent = true;
+        if state.awaits_batch {
+            self.0.not_empty.notify_one();
         }
     }
 
@@ -133,8 +135,8 @@ impl<T> Receiver<T> {
     /// Dequeues the next item, blocking while the queue is empty. Returns `None` once the queue is closed and empty.
     pub(crate) fn recv(&self) -> Option<T> {
         let mut state = self.0.state.lock();
-        while state.items.is_empty() && !state.closed {
-            self.0.filled.wait(&mut state);
+        while state.items.is_empty() && !state.is_closed {
+            self.0.not_empty.wait(&mut state);
         }
         self.take(state)
     }
@@ -144,25 +146,25 @@ impl<T> Receiver<T> {
         self.take(self.0.state.lock())
     }
 
-    /// Waits for a batch to build up: until the deadline `until`, an urgent item, or [`FULL_BATCH_ITEMS`] items. Requires a single
+    /// Waits for a batch to build up: until the deadline `deadline`, an urgent item, or [`FULL_BATCH_ITEMS`] items. Requires a single
     /// receiver.
-    pub(crate) fn wait_for_batch(&self, until: Instant) {
+    pub(crate) fn wait_for_batch(&self, deadline: Instant) {
         let mut state = self.0.state.lock();
-        state.gathering = true;
-        while !state.urgent && !state.closed && state.items.len() < FULL_BATCH_ITEMS {
-            if self.0.filled.wait_until(&mut state, until).timed_out() {
+        state.awaits_batch = true;
+        while !state.is_urgent && !state.is_closed && state.items.len() < FULL_BATCH_ITEMS {
+            if self.0.not_empty.wait_until(&mut state, deadline).timed_out() {
                 break;
             }
         }
-        state.gathering = false;
+        state.awaits_batch = false;
         // Leave `urgent` set while items are queued, because the receiver may leave an urgent item for its next batch.
-        state.urgent &= !state.items.is_empty();
+        state.is_urgent &= !state.items.is_empty();
     }
 
     fn take(&self, mut state: MutexGuard<'_, State<T>>) -> Option<T> {
         let item = state.items.pop_front();
         drop(state);
-        self.0.emptied.notify_one();
+        self.0.not_full.notify_one();
         item
     }
 }

@@ -22,7 +22,7 @@ use crate::write::queue::QueuedObject;
 /// The running threads.
 #[derive(Debug)]
 pub(crate) struct CacheThreads {
-    running: Mutex<Option<Running>>,
+    handles: Mutex<Option<Running>>,
     scrub: Arc<ScrubControl>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct CacheThreads {
 #[derive(Debug)]
 pub(crate) struct ThreadQueues {
     pub(crate) commits: CommitQueue,
-    pub(crate) needles: Receiver<QueuedObject>,
+    pub(crate) small_objects: Receiver<QueuedObject>,
 }
 
 #[derive(Debug)]
@@ -41,11 +41,11 @@ struct Running {
     checkpointer: JoinHandle<()>,
     scrubber: JoinHandle<()>,
     sweeper: JoinHandle<()>,
-    collector: JoinHandle<()>,
-    keys: JoinHandle<()>,
-    missing_keys: JoinHandle<()>,
+    orphan_collector: JoinHandle<()>,
+    key_index_writer: JoinHandle<()>,
+    key_index_rebuilder: JoinHandle<()>,
     /// The thread that keeps the RAM cache within its memory budget. `None` if the RAM cache was never enabled.
-    memory: Option<JoinHandle<()>>,
+    memory_monitor: Option<JoinHandle<()>>,
 }
 
 impl CacheThreads {
@@ -54,33 +54,37 @@ impl CacheThreads {
         queues: ThreadQueues,
         scrub_rate: u64,
     ) -> Result<Self, CacheError> {
-        let ThreadQueues { commits, needles } = queues;
+        let ThreadQueues { commits, small_objects } = queues;
         let scrub = Arc::new(ScrubControl::default());
-        let scrubbing = scrub.clone();
+        let scrub_control = scrub.clone();
         let start = || -> io::Result<Running> {
             Ok(Running {
                 committer: spawn("sw-commit", &engine.durable, move |durable| {
                     commit::run(durable, &commits);
                 })?,
                 packer: spawn("sw-pack", &engine.writes, move |writes| {
-                    pack::run(writes, &needles);
+                    pack::run(writes, &small_objects);
                 })?,
                 reclaimer: spawn("sw-reclaim", &engine.eviction, reclaim::run)?,
                 checkpointer: spawn("sw-checkpoint", &engine.durable, |durable| {
                     checkpoint::run(durable);
                 })?,
                 scrubber: spawn("sw-scrub", &engine.reads, move |reads| {
-                    scrub::run(reads, &scrubbing, scrub_rate);
+                    scrub::run(reads, &scrub_control, scrub_rate);
                 })?,
                 sweeper: spawn("sw-sweep", &engine.purging, sweep::run)?,
-                keys: spawn("sw-keys", &engine.listing, names::run)?,
-                missing_keys: spawn("sw-keys-missing", &engine.listing, names::run_rebuilder)?,
-                collector: spawn("sw-parts", &engine.eviction, orphans::run)?,
-                memory: None,
+                key_index_writer: spawn("sw-keys", &engine.listing, names::run)?,
+                key_index_rebuilder: spawn(
+                    "sw-keys-missing",
+                    &engine.listing,
+                    names::run_rebuilder,
+                )?,
+                orphan_collector: spawn("sw-parts", &engine.eviction, orphans::run)?,
+                memory_monitor: None,
             })
         };
         match start() {
-            Ok(running) => Ok(Self { running: Mutex::new(Some(running)), scrub }),
+            Ok(handles) => Ok(Self { handles: Mutex::new(Some(handles)), scrub }),
             Err(source) => {
                 scrub.stop();
                 signal_stop(engine);
@@ -91,7 +95,7 @@ impl CacheThreads {
 
     /// Starts the thread that keeps the RAM cache within its memory budget, unless it is already running.
     pub(crate) fn watch_memory(&self, engine: &Engine) -> io::Result<()> {
-        if let Some(Running { memory: memory @ None, .. }) = &mut *self.running.lock() {
+        if let Some(Running { memory_monitor: memory @ None, .. }) = &mut *self.handles.lock() {
             *memory = Some(spawn("sw-memory", &engine.disk, |disk| {
                 while disk.frames().budget.wait(disk.frames().update_limit()) {}
             })?);
@@ -101,32 +105,32 @@ impl CacheThreads {
 
     /// Stops all background threads, and writes a final checkpoint. The commit thread is stopped after the threads that send it changes.
     pub(crate) fn stop(&self, engine: &Engine) -> Result<(), CacheError> {
-        let Some(running) = self.running.lock().take() else { return Ok(()) };
+        let Some(handles) = self.handles.lock().take() else { return Ok(()) };
         engine.writes.packer.stop();
         self.scrub.stop();
         engine.catalog.rules.stop();
         engine.catalog.orphans.stop();
         // Stop the memory budget only if this disk runs its thread, because the other disks of a multi-disk cache share that budget and may
         // still be running.
-        if let Some(thread) = running.memory {
+        if let Some(thread) = handles.memory_monitor {
             engine.disk.frames().budget.stop();
             join(thread);
         }
-        join(running.packer);
+        join(handles.packer);
         // Stop the key index before the eviction thread, because writing the remaining keys may need eviction to free space.
         engine.durable.keys.stop();
-        join(running.missing_keys);
-        join(running.keys);
+        join(handles.key_index_rebuilder);
+        join(handles.key_index_writer);
         engine.catalog.segments.demand.stop();
-        join(running.reclaimer);
-        join(running.scrubber);
-        join(running.sweeper);
-        join(running.collector);
+        join(handles.reclaimer);
+        join(handles.scrubber);
+        join(handles.sweeper);
+        join(handles.orphan_collector);
         engine.committer.stop();
-        join(running.committer);
+        join(handles.committer);
         orphans::drain_at_shutdown(&engine.eviction);
         engine.committer.journal.stop();
-        join(running.checkpointer);
+        join(handles.checkpointer);
         checkpoint::write_final(&engine.durable)
             .map_err(|source| engine.disk.io_error("writing the last checkpoint", source))
     }
@@ -142,14 +146,14 @@ fn signal_stop(engine: &Engine) {
     engine.committer.journal.stop();
 }
 
-/// Spawns a named thread that runs `body` on `part`, the cache component that the thread works with.
+/// Spawns a named thread that runs `body` on `component`, the cache component that the thread works with.
 fn spawn<Part: Send + Sync + 'static>(
     name: &str,
-    part: &Arc<Part>,
+    component: &Arc<Part>,
     body: impl FnOnce(&Arc<Part>) + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    let part = part.clone();
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || body(&part))
+    let component = component.clone();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || body(&component))
 }
 
 fn join(thread: JoinHandle<()>) {

@@ -59,9 +59,9 @@ pub struct ZeroCopyManager {
     enable_sendfile: AtomicBool,
     adaptive: AtomicBool,
     /// Whether the file is memory-mapped and the cache can track which mapped pages are verified.
-    mapped: bool,
-    sendfile_safe: bool,
-    classes: Vec<SizeClass>,
+    tracks_pages: bool,
+    is_sendfile_safe: bool,
+    size_classes: Vec<SizeClass>,
     pub(crate) counters: ZeroCopyCounters,
 }
 
@@ -95,14 +95,14 @@ impl ZeroCopyManager {
         BLOCKED_SENDS.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn new(config: ZeroCopyConfig, mapped: bool, sendfile_safe: bool) -> Self {
+    pub(crate) fn new(config: ZeroCopyConfig, tracks_pages: bool, is_sendfile_safe: bool) -> Self {
         Self {
             mmap_threshold: AtomicUsize::new(config.mmap_threshold),
             enable_sendfile: AtomicBool::new(config.enable_sendfile),
             adaptive: AtomicBool::new(config.adaptive),
-            mapped,
-            sendfile_safe,
-            classes: (0..SIZE_CLASSES).map(|_| SizeClass::default()).collect(),
+            tracks_pages,
+            is_sendfile_safe,
+            size_classes: (0..SIZE_CLASSES).map(|_| SizeClass::default()).collect(),
             counters: ZeroCopyCounters::default(),
         }
     }
@@ -136,7 +136,7 @@ impl ZeroCopyManager {
 
     /// Whether `sendfile` is safe, and the settings select it for `len` bytes. Ignores measured costs.
     pub(crate) fn prefers_sendfile(&self, len: u64) -> bool {
-        self.sendfile_safe && self.prefers_zero_copy(len)
+        self.is_sendfile_safe && self.prefers_zero_copy(len)
     }
 
     /// Whether the settings select zero-copy sending for `len` bytes: `enable_sendfile && len >= mmap_threshold`.
@@ -146,27 +146,27 @@ impl ZeroCopyManager {
     }
 
     pub(crate) fn choose_with_config(&self, config: ZeroCopyConfig, len: u64) -> ReadPath {
-        if !self.mapped {
+        if !self.tracks_pages {
             return ReadPath::Pread;
         }
-        let above = len >= config.mmap_threshold as u64;
-        let sendfile = self.sendfile_safe && config.enable_sendfile;
-        let opening = match (above, sendfile) {
+        let reaches_threshold = len >= config.mmap_threshold as u64;
+        let allows_sendfile = self.is_sendfile_safe && config.enable_sendfile;
+        let initial_path = match (reaches_threshold, allows_sendfile) {
             (false, _) => ReadPath::Pread,
             (true, true) => ReadPath::Sendfile,
             (true, false) => ReadPath::Mapped,
         };
-        let chosen = if config.adaptive
-            && !(opening == ReadPath::Sendfile && len >= ALWAYS_SENDFILE_BYTES)
+        let path = if config.adaptive
+            && !(initial_path == ReadPath::Sendfile && len >= ALWAYS_SENDFILE_BYTES)
         {
-            self.class(len).choose(opening, [!above, true, sendfile])
+            self.class(len).choose(initial_path, [!reaches_threshold, true, allows_sendfile])
         } else {
-            opening
+            initial_path
         };
-        if chosen == ReadPath::Pread {
+        if path == ReadPath::Pread {
             self.count_skipped();
         }
-        chosen
+        path
     }
 
     /// Records the cost of a transfer for the adaptive mode: `cost_ns` spent in system calls for a body of `len` bytes.
@@ -184,7 +184,7 @@ impl ZeroCopyManager {
 
     /// Counts a transfer of `bytes` by `path`.
     pub fn record(&self, path: ReadPath, bytes: u64) {
-        let (calls, total) = match path {
+        let (calls, total_bytes) = match path {
             ReadPath::Pread => (&self.counters.pread_reads, &self.counters.pread_bytes),
             ReadPath::Mapped => {
                 self.count_mapped(bytes);
@@ -195,7 +195,7 @@ impl ZeroCopyManager {
             }
         };
         calls.fetch_add(1, Ordering::Relaxed);
-        total.fetch_add(bytes, Ordering::Relaxed);
+        total_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn count_mapped(&self, bytes: u64) {
@@ -218,27 +218,29 @@ impl ZeroCopyManager {
     /// Returns a snapshot of the counters. `pins_held` is always 0 here, because only the cache knows that value.
     pub fn stats(&self) -> ZeroCopyStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let c = &self.counters;
+        let counters = &self.counters;
         ZeroCopyStats {
-            mmap_reads: read(&c.mmap_reads),
-            mmap_bytes: read(&c.mmap_bytes),
-            sendfile_transfers: read(&c.sendfile_transfers),
-            sendfile_bytes: read(&c.sendfile_bytes),
-            mmap_skipped: read(&c.mmap_skipped),
-            writev_transfers: read(&c.writev_transfers),
-            writev_bytes: read(&c.writev_bytes),
-            pread_reads: read(&c.pread_reads),
-            pread_bytes: read(&c.pread_bytes),
-            bytes_copied: read(&c.bytes_copied),
-            bytes_served: read(&c.mmap_bytes) + read(&c.sendfile_bytes) + read(&c.pread_bytes),
-            cold_reads: read(&c.cold_reads),
+            mmap_reads: read(&counters.mmap_reads),
+            mmap_bytes: read(&counters.mmap_bytes),
+            sendfile_transfers: read(&counters.sendfile_transfers),
+            sendfile_bytes: read(&counters.sendfile_bytes),
+            mmap_skipped: read(&counters.mmap_skipped),
+            writev_transfers: read(&counters.writev_transfers),
+            writev_bytes: read(&counters.writev_bytes),
+            pread_reads: read(&counters.pread_reads),
+            pread_bytes: read(&counters.pread_bytes),
+            bytes_copied: read(&counters.bytes_copied),
+            bytes_served: read(&counters.mmap_bytes)
+                + read(&counters.sendfile_bytes)
+                + read(&counters.pread_bytes),
+            cold_reads: read(&counters.cold_reads),
             pins_held: 0,
         }
     }
 
     fn class(&self, len: u64) -> &SizeClass {
         let class = (64 - len.leading_zeros()) as usize;
-        &self.classes[class.min(SIZE_CLASSES - 1)]
+        &self.size_classes[class.min(SIZE_CLASSES - 1)]
     }
 }
 
@@ -257,23 +259,24 @@ const AVERAGE_SHIFT: u32 = 4;
 /// The measured cost of each [`ReadPath`] for one body size class. Concurrent updates may lose a sample, which is harmless.
 #[derive(Debug, Default)]
 struct SizeClass {
-    choices: AtomicU64,
+    choice_count: AtomicU64,
     cost_ns: [AtomicU64; 3],
 }
 
 const PATHS: [ReadPath; 3] = [ReadPath::Pread, ReadPath::Mapped, ReadPath::Sendfile];
 
 impl SizeClass {
-    fn choose(&self, opening: ReadPath, allowed: [bool; 3]) -> ReadPath {
-        let turn = self.choices.fetch_add(1, Ordering::Relaxed);
-        if turn < WARM_UP_TRANSFERS {
-            return opening;
+    fn choose(&self, initial_path: ReadPath, is_allowed: [bool; 3]) -> ReadPath {
+        let choice_count = self.choice_count.fetch_add(1, Ordering::Relaxed);
+        if choice_count < WARM_UP_TRANSFERS {
+            return initial_path;
         }
-        let candidates = || PATHS.into_iter().filter(|path| allowed[*path as usize]);
-        if turn.is_multiple_of(EXPLORE_EVERY) {
-            let ways = candidates().count().max(1) as u64;
-            let pick = usize::try_from((turn / EXPLORE_EVERY) % ways).unwrap_or(0);
-            return candidates().nth(pick).unwrap_or(opening);
+        let candidates = || PATHS.into_iter().filter(|path| is_allowed[*path as usize]);
+        if choice_count.is_multiple_of(EXPLORE_EVERY) {
+            let candidate_count = candidates().count().max(1) as u64;
+            let index =
+                usize::try_from((choice_count / EXPLORE_EVERY) % candidate_count).unwrap_or(0);
+            return candidates().nth(index).unwrap_or(initial_path);
         }
         candidates()
             .filter_map(|path| {
@@ -281,7 +284,7 @@ impl SizeClass {
                 (cost > 0).then_some((cost, path))
             })
             .min_by_key(|(cost, _)| *cost)
-            .map_or(opening, |(_, path)| path)
+            .map_or(initial_path, |(_, path)| path)
     }
 
     fn observe(&self, path: ReadPath, cost_ns: u64) {

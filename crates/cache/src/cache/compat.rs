@@ -21,15 +21,15 @@ impl RawDiskCache {
     pub async fn lookup_zero_copy(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
         let Some(object) = self.open(key).await? else { return Ok(None) };
         let manager = self.zero_copy();
-        let mapped = object.len() >= manager.config().mmap_threshold as u64;
-        let bytes = if mapped { object.bytes() } else { None };
+        let should_map = object.len() >= manager.config().mmap_threshold as u64;
+        let bytes = if should_map { object.bytes() } else { None };
         let Some(bytes) = bytes else {
             manager.count_skipped();
             return object.damage_to_miss(object.read(0..object.len(), Reason::SmallRead).await);
         };
         // Verify the whole body now, because nothing checks the mapped bytes after they are returned.
-        let prepared = object.prepare(0..object.len()).await;
-        object.damage_to_miss(prepared.map(|()| {
+        let verify_result = object.prepare(0..object.len()).await;
+        object.damage_to_miss(verify_result.map(|()| {
             manager.count_mapped(object.len());
             bytes
         }))

@@ -49,8 +49,8 @@ impl RawDiskCache {
         }
         let writes = self.engine().writes.clone();
         let name = name.to_owned();
-        let reading = tokio::task::spawn_blocking(move || KeepRecords::read(&writes, &name));
-        reading.await.map_err(|_| CacheError::Closed)?
+        let read_task = tokio::task::spawn_blocking(move || KeepRecords::read(&writes, &name));
+        read_task.await.map_err(|_| CacheError::Closed)?
     }
 
     /// Reads the [`Keep`] called `name` after all keep updates in progress have finished, including updates whose callers were cancelled.
@@ -91,7 +91,7 @@ impl RawDiskCache {
     /// Maximum number of bytes that can be protected from eviction: three quarters of the space for bodies.
     #[doc(hidden)]
     pub fn keep_limit(&self) -> u64 {
-        self.engine().catalog.keeps.limits.bytes
+        self.engine().catalog.keeps.limits.max_bytes
     }
 
     /// Flushes all completed writes, so that they survive a power failure. They survive a process crash even without this call.
@@ -109,7 +109,7 @@ impl RawDiskCache {
     ) -> Result<T, CacheError> {
         let mut records = self.engine().keep_records.clone().lock_owned().await;
         let writes = self.engine().writes.clone();
-        let working = tokio::task::spawn_blocking(move || work(&mut records, &writes));
-        working.await.map_err(|_| CacheError::Closed)?
+        let task = tokio::task::spawn_blocking(move || work(&mut records, &writes));
+        task.await.map_err(|_| CacheError::Closed)?
     }
 }

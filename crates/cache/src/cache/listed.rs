@@ -18,11 +18,11 @@ impl RawDiskCache {
     pub async fn iter_tag(&self, tag: &str, cursor: u64) -> ObjectIter {
         let listing = self.engine().listing.clone();
         let scope = RuleScope::Tag(tag.into());
-        let walk = self
+        let iter_task = self
             .engine()
             .disk
-            .blocking
+            .blocking_pool
             .run(move || ObjectIter::with_scope(&listing, &scope, cursor));
-        walk.await.unwrap_or_else(|| self.iter_from(cursor))
+        iter_task.await.unwrap_or_else(|| self.iter_from(cursor))
     }
 }

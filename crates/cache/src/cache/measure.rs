@@ -5,17 +5,20 @@ use crate::cache::RawDiskCache;
 use crate::list::measure::measure;
 
 impl RawDiskCache {
-    /// Estimates the working set in bytes, by scanning all segments (the units of eviction). If a segment had a hit within the last `time`,
+    /// Estimates the working set in bytes, by scanning all segments (the units of eviction). If a segment had a hit within the last `period`,
     /// all its live bytes count. Segments that hold eviction-protected objects are skipped, because [`Self::kept_bytes`] counts them.
     #[doc(hidden)]
-    pub fn bytes_hit_within(&self, time: Duration) -> u64 {
+    pub fn bytes_hit_within(&self, period: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;
         let has_keeps = self.kept_bytes() > 0;
-        let was_hit = segments.last_hits.hit_within(time);
+        let was_hit = segments.last_hits.hit_within(period);
         let space = segments.space.lock();
-        let ordinary =
+        let evictable_segments =
             space.map.segments().filter(|segment| !(has_keeps && segment.kind.is_kept()));
-        ordinary.filter(|segment| was_hit(segment.first)).map(|segment| segment.live_bytes).sum()
+        evictable_segments
+            .filter(|segment| was_hit(segment.first_region))
+            .map(|segment| segment.live_bytes)
+            .sum()
     }
 
     /// Calls `visit(key, size_on_disk, attributes)` for each object whose key begins with one of `prefixes`. No prefix may begin with

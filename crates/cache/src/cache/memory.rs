@@ -58,8 +58,9 @@ impl RawDiskCache {
         let disk = &self.engine().disk;
         let info = self.info();
         let is_on_disk = disk.device.file().is_some_and(|file| !file.is_in_tmpfs());
-        let pays = info.direct && is_on_disk && (!info.sendfile || disk.frames().is_splice_safe());
-        if pays { disk.layout.size } else { 0 }
+        let benefits_from_frames =
+            info.direct && is_on_disk && (!info.sendfile || disk.frames().is_splice_safe());
+        if benefits_from_frames { disk.layout.size } else { 0 }
     }
 
     /// Returns statistics of the in-memory body cache (see [`Self::set_memory`]).
@@ -75,7 +76,7 @@ impl RawDiskCache {
         }
     }
 
-    /// Allocates a buffer for receiving more of a large body. `written` bytes have arrived, and `left` bytes remain, if known. Returns
+    /// Allocates a buffer for receiving more of a large body. `written` bytes have arrived, and `remaining` bytes remain, if known. Returns
     /// `None` if an ordinary small buffer is just as good.
     ///
     /// # Errors
@@ -84,9 +85,9 @@ impl RawDiskCache {
     pub fn body_buffer(
         &self,
         written: u64,
-        left: Option<u64>,
+        remaining: Option<u64>,
     ) -> Result<Option<BodyBuffer>, straightway_buffer::BufferError> {
-        self.engine().disk.body_buffer(written, left)
+        self.engine().disk.body_buffer(written, remaining)
     }
 
     /// Whether `slice` points into the in-memory body cache (see [`Self::set_memory`]). Compares addresses only.

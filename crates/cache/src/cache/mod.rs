@@ -58,7 +58,7 @@ struct OpenCache {
     engine: Engine,
     threads: CacheThreads,
     info: CacheInfo,
-    place: Arc<FileAtPath>,
+    file_at_path: Arc<FileAtPath>,
     transfers: TransferState,
 }
 
@@ -100,12 +100,12 @@ impl RawDiskCache {
 
     pub(crate) async fn open_with(builder: CacheBuilder) -> Result<Self, CacheError> {
         let path = builder.path.clone();
-        let opening = tokio::task::spawn_blocking(move || open(builder, |file| file));
-        let opened = opening.await.map_err(|error| {
+        let open_task = tokio::task::spawn_blocking(move || open(builder, |file| file));
+        let unstarted_cache = open_task.await.map_err(|error| {
             let source = io::Error::other(error);
             CacheError::Io { what: "opening the cache", path, source }
         })??;
-        Self::start(opened)
+        Self::start(unstarted_cache)
     }
 
     /// Opens a cache on a device into which the test can inject I/O errors.
@@ -113,20 +113,22 @@ impl RawDiskCache {
     pub(crate) fn on_faulty_device(
         builder: CacheBuilder,
     ) -> Result<(Self, Arc<FaultyDevice>), CacheError> {
-        let mut faulty = None;
-        let opened = open(builder, |file| faulty.insert(FaultyDevice::new(file)).clone())?;
-        Ok((Self::start(opened)?, faulty.ok_or(CacheError::Closed)?))
+        let mut faulty_device = None;
+        let unstarted_cache =
+            open(builder, |file| faulty_device.insert(FaultyDevice::new(file)).clone())?;
+        Ok((Self::start(unstarted_cache)?, faulty_device.ok_or(CacheError::Closed)?))
     }
 
-    pub(crate) fn start(opened: UnstartedCache) -> Result<Self, CacheError> {
-        let UnstartedCache { engine, place, queues, info, scrub_rate } = opened;
+    pub(crate) fn start(unstarted_cache: UnstartedCache) -> Result<Self, CacheError> {
+        let UnstartedCache { engine, place: file_at_path, queues, info, scrub_rate } =
+            unstarted_cache;
         let threads = CacheThreads::start(&engine, queues, scrub_rate)?;
-        let place = Arc::new(place);
+        let file_at_path = Arc::new(file_at_path);
         Ok(Self(Arc::new(OpenCache {
             engine,
             threads,
             info,
-            place,
+            file_at_path,
             transfers: TransferState::default(),
         })))
     }
@@ -195,7 +197,7 @@ impl RawDiskCache {
     /// The size of the largest object that the cache could hold, in bytes, ignoring the configured `max_object` limit.
     #[doc(hidden)]
     pub fn largest_possible(&self) -> u64 {
-        self.0.engine.writes.largest_possible
+        self.0.engine.writes.max_storable_bytes
     }
 
     /// Starts storing a body of at most `limit` bytes. `limit` overrides the configured `max_object`, and is capped at
@@ -236,7 +238,7 @@ impl RawDiskCache {
         self.0.engine.reads.open(key).await
     }
 
-    /// Reopens an object from `known`, the metadata saved when it was last opened. Works like [`Self::open_expired`], but is synchronous.
+    /// Reopens an object from `saved_meta`, the metadata saved when it was last opened. Works like [`Self::open_expired`], but is synchronous.
     ///
     /// Returns `None` if the object is no longer the current version of its key, or if a disk read is needed first. The caller should then
     /// open the key as usual.
@@ -256,17 +258,17 @@ impl RawDiskCache {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn open_known(&self, known: &Known) -> Option<Object> {
-        self.engine().reads.reopen(&known.0)
+    pub fn open_known(&self, saved_meta: &Known) -> Option<Object> {
+        self.engine().reads.reopen(&saved_meta.0)
     }
 
-    /// Whether the previously opened object that `known` describes is still the current version of its key.
-    pub fn is_current(&self, known: &Known) -> bool {
+    /// Whether the previously opened object that `saved_meta` describes is still the current version of its key.
+    pub fn is_current(&self, saved_meta: &Known) -> bool {
         let catalog = &self.engine().catalog;
-        let description = &known.0;
-        let is_there = |now: Location| now.is_same_extent(description.location());
+        let description = &saved_meta.0;
+        let is_same_extent = |location: Location| location.is_same_extent(description.location());
         !catalog.rules.is_purged(description)
-            && catalog.index.find(description.hash).is_some_and(is_there)
+            && catalog.index.find(description.hash).is_some_and(is_same_extent)
     }
 
     /// Durably removes an object: once this returns, no crash brings the object back. Returns `false` if `key` had no object.
@@ -290,13 +292,13 @@ impl RawDiskCache {
     /// observers. That saves a read and a flush for each object.
     pub async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
         let engine = &self.0.engine;
-        for some in keys.chunks(MAX_DISCARD_BATCH) {
-            let change = |key: &String| IndexChange::Remove {
+        for batch in keys.chunks(MAX_DISCARD_BATCH) {
+            let to_removal = |key: &String| IndexChange::Remove {
                 hash: engine.catalog.hash(key),
                 current: ExpectedExtent::Any,
                 why: RemovalCause::Discarded,
             };
-            engine.committer.commit_all(some.iter().map(change).collect()).await?;
+            engine.committer.commit_all(batch.iter().map(to_removal).collect()).await?;
         }
         Ok(())
     }
@@ -327,17 +329,17 @@ impl RawDiskCache {
     /// assert!(!cache.contains("img/1").await? && cache.contains("css/1").await?);
     /// # Ok(()) }
     /// ```
-    pub async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
-        crate::purge::purge(&self.0.engine.purging, what).await
+    pub async fn purge(&self, scope: Purge) -> Result<Purged, CacheError> {
+        crate::purge::purge(&self.0.engine.purging, scope).await
     }
 
-    /// Purges the objects that match `what`, and returns as soon as lookups no longer find them. Unlike [`Self::purge`], does not wait to
+    /// Purges the objects that match `scope`, and returns as soon as lookups no longer find them. Unlike [`Self::purge`], does not wait to
     /// count them.
     ///
     /// # Errors
     /// As for [`Self::purge`].
-    pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
-        crate::purge::start(&self.0.engine.purging, what).await
+    pub async fn start_purge(&self, scope: Purge) -> Result<(), CacheError> {
+        crate::purge::start(&self.0.engine.purging, scope).await
     }
 
     /// Retries failed removals and purges, to make them durable.
@@ -408,28 +410,28 @@ impl RawDiskCache {
     pub async fn iter_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
         let listing = self.0.engine.listing.clone();
         let prefix = prefix.to_owned();
-        let walk = self
+        let iter_task = self
             .0
             .engine
             .disk
-            .blocking
+            .blocking_pool
             .run(move || ObjectIter::with_prefix(&listing, &prefix, cursor));
-        walk.await.unwrap_or_else(|| self.iter_from(cursor))
+        iter_task.await.unwrap_or_else(|| self.iter_from(cursor))
     }
 
-    /// Lists up to `at_most` keys that begin with `prefix` and sort after `after`, in byte order. May include keys of expired or purged
+    /// Lists up to `limit` keys that begin with `prefix` and sort after `after`, in byte order. May include keys of expired or purged
     /// objects. Returns `None` while the sorted key index is being rebuilt after a crash.
     pub async fn sorted_keys(
         &self,
         prefix: &str,
         after: Option<&str>,
-        at_most: usize,
+        limit: usize,
     ) -> Option<Vec<String>> {
         let listing = self.0.engine.listing.clone();
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        let sorted = move || names::sorted_keys(&listing, &prefix, after.as_deref(), at_most);
-        self.0.engine.disk.blocking.run(sorted).await.flatten()
+        let list_keys = move || names::sorted_keys(&listing, &prefix, after.as_deref(), limit);
+        self.0.engine.disk.blocking_pool.run(list_keys).await.flatten()
     }
 
     /// Counters of the cache.
@@ -461,7 +463,7 @@ impl RawDiskCache {
         &self.0.engine.disk.memory.short
     }
 
-    /// Allocates a large buffer for a body with `left` bytes still to come. Large buffers are cheaper to write to the device. Returns
+    /// Allocates a large buffer for a body with `remaining` bytes still to come. Large buffers are cheaper to write to the device. Returns
     /// `None` if the remaining bytes would not fill the buffer.
     ///
     /// # Errors
@@ -469,9 +471,9 @@ impl RawDiskCache {
     #[doc(hidden)]
     pub fn long_buffer(
         &self,
-        left: u64,
+        remaining: u64,
     ) -> Result<Option<straightway_buffer::PooledBuffer>, straightway_buffer::BufferError> {
-        self.0.engine.disk.long_buffer(left)
+        self.0.engine.disk.long_buffer(remaining)
     }
 
     /// Returns the two pools of large I/O buffers, so that their statistics can be reported.
@@ -489,10 +491,10 @@ impl RawDiskCache {
     /// Checks whether the cache file has been deleted, replaced or truncated since it was opened. A deleted or replaced file remains
     /// usable, but its objects are lost when the cache is closed.
     pub async fn presence(&self) -> Result<Presence, CacheError> {
-        let place = self.0.place.clone();
-        let looking = tokio::task::spawn_blocking(move || place.check());
-        let found = looking.await.map_err(io::Error::other).and_then(|found| found);
-        found.map_err(|source| {
+        let file_at_path = self.0.file_at_path.clone();
+        let check_task = tokio::task::spawn_blocking(move || file_at_path.check());
+        let result = check_task.await.map_err(io::Error::other).and_then(|result| result);
+        result.map_err(|source| {
             let path = self.0.engine.disk.path.clone();
             CacheError::Io { what: "looking for the cache file", path, source }
         })
@@ -510,7 +512,7 @@ impl RawDiskCache {
         let disk = &self.engine().disk;
         if self.disk_watch().oldest_age().is_none() {
             let device = disk.device.clone();
-            disk.blocking
+            disk.blocking_pool
                 .try_run(move || device.file().into_iter().for_each(CacheFile::probe_frozen_fs));
         }
     }
@@ -520,8 +522,8 @@ impl RawDiskCache {
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let space = self.0.engine.catalog.segments.space.lock();
         let info = |segment: &crate::segment::space::Segment| SegmentInfo {
-            first_region: segment.first,
-            regions: segment.regions,
+            first_region: segment.first_region,
+            regions: segment.region_count,
             kind: match segment.kind {
                 SegmentClass::SmallProbation => SegmentKind::SmallNew,
                 SegmentClass::LargeProbation => SegmentKind::LargeNew,
@@ -529,7 +531,7 @@ impl RawDiskCache {
                 SegmentClass::LargeMain | SegmentClass::LargeKept => SegmentKind::LargeKept,
             },
             live_bytes: segment.live_bytes,
-            open: segment.open,
+            open: segment.is_open,
         };
         space.map.segments().map(info).collect()
     }
@@ -548,15 +550,15 @@ impl RawDiskCache {
             .disk
             .mapped_file()?
             .locate(slice)
-            .or_else(|| self.0.engine.reads.joined.locate(slice))
+            .or_else(|| self.0.engine.reads.joined_maps.locate(slice))
     }
 
     /// Writes a last checkpoint and stops the background threads. Later stores fail. Bytes that were read stay valid. A
     /// second call does nothing.
     pub async fn close(&self) -> Result<(), CacheError> {
-        let shared = self.0.clone();
-        let closing = tokio::task::spawn_blocking(move || shared.threads.stop(&shared.engine));
-        closing.await.map_err(|_| CacheError::Closed)?
+        let cache = self.0.clone();
+        let close_task = tokio::task::spawn_blocking(move || cache.threads.stop(&cache.engine));
+        close_task.await.map_err(|_| CacheError::Closed)?
     }
 
     pub(crate) fn engine(&self) -> &Engine {

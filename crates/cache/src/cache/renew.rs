@@ -50,15 +50,17 @@ impl RawDiskCache {
         let engine = self.engine();
         let description = object.description();
         crate::write::object::check_tags_and_attributes(&tags, &attributes)?;
-        let changed = || CacheError::PreconditionFailed { key: description.meta.key.clone() };
+        let precondition_error =
+            || CacheError::PreconditionFailed { key: description.meta.key.clone() };
         let mut upload = engine.catalog.rules.begin_upload(description.hash);
-        upload.retags = tags != description.meta.tags;
+        upload.changes_tags = tags != description.meta.tags;
         // A purge that covers the old object must also cover the renewed object. New tags could escape the purge, so refuse to retag a
         // purged object.
-        if upload.retags && engine.catalog.rules.is_purged(description) {
-            return Err(changed());
+        if upload.changes_tags && engine.catalog.rules.is_purged(description) {
+            return Err(precondition_error());
         }
-        let generation = if upload.retags { upload.generation } else { description.generation };
+        let generation =
+            if upload.changes_tags { upload.generation } else { description.generation };
         let (body, claim) = match description.annex.divided {
             Some(_) => (Bytes::new(), None),
             None if object.len() < CHUNK_BYTES as u64 => {
@@ -66,7 +68,7 @@ impl RawDiskCache {
             }
             None => (Bytes::new(), Some(copy_into_parts(engine, object).await?)),
         };
-        let divided = claim.as_ref().map(|claim| claim.divided).or(description.annex.divided);
+        let divided = claim.as_ref().map(|claim| claim.layout).or(description.annex.divided);
         let mut meta = ObjectMeta { tags, ..description.meta.clone() };
         meta.expires_ms = engine.writes.expires_ms(engine.catalog.clock.now_ms(), ttl);
         let content = Box::new(ExtentContent {
@@ -76,11 +78,12 @@ impl RawDiskCache {
             generation,
             body,
             part: None,
-            renews: true,
+            is_renewal: true,
         });
-        let current = ExpectedExtent::Is(Some(object.location()));
-        let committed = engine.writes.packer.store(content, current, upload, claim, true).await?;
-        committed.version.ok_or_else(changed)
+        let expected_extent = ExpectedExtent::Is(Some(object.location()));
+        let committed =
+            engine.writes.packer.store(content, expected_extent, upload, claim, true).await?;
+        committed.version.ok_or_else(precondition_error)
     }
 
     /// Opens the object under `key`. Unlike [`Self::open`], also finds an expired object that was stored with
@@ -89,27 +92,27 @@ impl RawDiskCache {
         self.engine().reads.open_expired(key, true).await
     }
 
-    /// Opens the object under `key`, even if it has expired. The object is one slice of a larger body, and `whole_len` is that body's
-    /// length. If `whole_len` exceeds the `verify_ahead` limit, this call skips checksum verification. The caller should then call
+    /// Opens the object under `key`, even if it has expired. The object is one slice of a larger body, and `total_len` is that body's
+    /// length. If `total_len` exceeds the `verify_ahead` limit, this call skips checksum verification. The caller should then call
     /// [`Object::verify_ahead`] before reading.
     #[doc(hidden)]
     pub async fn open_slice(
         &self,
         key: &str,
-        whole_len: u64,
+        total_len: u64,
     ) -> Result<Option<Object>, CacheError> {
-        self.engine().reads.open_slice(key, whole_len).await
+        self.engine().reads.open_slice(key, total_len).await
     }
 
     /// Opens the object under `key`, including an object retained past its expiry. The call counts as a lookup and affects the eviction
-    /// order only if `is_use` is true.
+    /// order only if `counts_as_use` is true.
     #[doc(hidden)]
     pub async fn find_expired(
         &self,
         key: &str,
-        is_use: bool,
+        counts_as_use: bool,
     ) -> Result<Option<Object>, CacheError> {
-        self.engine().reads.open_expired(key, is_use).await
+        self.engine().reads.open_expired(key, counts_as_use).await
     }
 }
 
@@ -117,22 +120,22 @@ impl RawDiskCache {
 /// only writes a new header that refers to the same parts.
 async fn copy_into_parts(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
     let description = object.description();
-    let mut parts =
+    let mut part_writer =
         PartWriter::new(&engine.writes, description.hash, description.generation, Arc::default())?;
-    let mut at = 0;
+    let mut offset = 0;
     loop {
-        let end = object.len().min(at + CHUNK_BYTES as u64);
-        let bytes = object.read(at..end, Reason::Relocate).await?;
+        let end = object.len().min(offset + CHUNK_BYTES as u64);
+        let bytes = object.read(offset..end, Reason::Relocate).await?;
         if bytes.is_empty() {
-            return parts.finish(BodyTail::default()).await;
+            return part_writer.finish(BodyTail::default()).await;
         }
         let mut chunk = engine.disk.short_buffer(CHUNK_BYTES)?;
         chunk.fill_from(&bytes, Reason::Relocate);
         if bytes.len() < CHUNK_BYTES {
-            return parts.finish(BodyTail::Own(chunk)).await;
+            return part_writer.finish(BodyTail::Own(chunk)).await;
         }
-        parts.put(chunk.freeze()).await?;
-        at = end;
+        part_writer.put(chunk.freeze()).await?;
+        offset = end;
     }
 }
 

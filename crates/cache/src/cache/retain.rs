@@ -24,10 +24,11 @@ impl RawDiskCache {
     pub async fn retain(&self, why: &str, is_spared: SpareTest) -> Result<(), CacheError> {
         self.sync().await?;
         let cache = self.clone();
-        let dropped = tokio::task::spawn_blocking(move || cache.remove_unspared(&is_spared)).await;
-        let dropped = dropped.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let removal_result =
+            tokio::task::spawn_blocking(move || cache.remove_unspared(&is_spared)).await;
+        let removal_result = removal_result.unwrap_or_else(|error| Err(io::Error::other(error)));
         let (objects, bytes) =
-            dropped.map_err(|source| self.io_error("dropping outdated objects", source))?;
+            removal_result.map_err(|source| self.io_error("dropping outdated objects", source))?;
         self.sync().await?;
         if objects > 0 {
             let path = self.engine().disk.path.display();
@@ -57,23 +58,23 @@ impl RawDiskCache {
             Ok(())
         };
         let mut hashes = Vec::new();
-        let mut objects = 0;
-        let mut bytes = 0;
-        let mut committed = Ok(());
-        let walked = walk(&engine.reads, |header| {
+        let mut removed_objects = 0;
+        let mut removed_bytes = 0;
+        let mut commit_result = Ok(());
+        let walk_result = walk(&engine.reads, |header| {
             if !is_spared(header.key, &header.tags) {
                 hashes.push(header.hash);
-                objects += 1;
-                bytes += header.body_len;
+                removed_objects += 1;
+                removed_bytes += header.body_len;
             }
             if hashes.len() >= MAX_REMOVAL_BATCH {
-                committed = commit(&mut hashes);
+                commit_result = commit(&mut hashes);
             }
-            committed.is_ok()
+            commit_result.is_ok()
         });
-        committed?;
-        walked.map_err(io::Error::other)?;
+        commit_result?;
+        walk_result.map_err(io::Error::other)?;
         commit(&mut hashes)?;
-        Ok((objects, bytes))
+        Ok((removed_objects, removed_bytes))
     }
 }

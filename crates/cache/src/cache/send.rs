@@ -48,7 +48,7 @@ impl RawDiskCache {
     /// are sent only after their checksums are verified. Verification needs the object that owns the pages, which must be `object` or have
     /// been registered by [`Object::lend`].
     ///
-    /// If `way` is [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. If `way` is [`ReadPath::Pread`], this
+    /// If `read_path` is [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. If `read_path` is [`ReadPath::Pread`], this
     /// method chooses: it sends long runs of cached bytes zero-copy, and records them in the statistics.
     ///
     /// # Errors
@@ -59,38 +59,39 @@ impl RawDiskCache {
         object: Option<&Object>,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        way: ReadPath,
+        read_path: ReadPath,
     ) -> io::Result<SendOutcome> {
-        let mapped = self.first_mapped_within(slices, MAX_SENDFILE_BYTES);
+        let first_mapped = self.first_mapped_within(slices, MAX_SENDFILE_BYTES);
         if self.engine().disk.frames().is_enabled()
-            && let Some(sending) = self.send_from_frames(
+            && let Some(send_result) = self.send_from_frames(
                 socket,
-                &slices[..mapped.map_or(slices.len(), |(index, _)| index)],
-                way,
+                &slices[..first_mapped.map_or(slices.len(), |(index, _)| index)],
+                read_path,
             )
         {
-            return sending.map(SendOutcome::Sent);
+            return send_result.map(SendOutcome::Sent);
         }
-        let Some((index, whole)) = mapped else {
+        let Some((index, mapped_range)) = first_mapped else {
             return send_slices(socket, slices, false).map(SendOutcome::Sent);
         };
         let reads = &self.engine().reads;
-        let is_counted = way == ReadPath::Pread && reads.zero_copy.prefers_sendfile(whole.len);
-        let way = if is_counted { ReadPath::Sendfile } else { way };
-        let part = if way == ReadPath::Sendfile && !reads.is_memory_short() {
-            whole
+        let records_stats =
+            read_path == ReadPath::Pread && reads.zero_copy.prefers_sendfile(mapped_range.len);
+        let read_path = if records_stats { ReadPath::Sendfile } else { read_path };
+        let range = if read_path == ReadPath::Sendfile && !reads.is_memory_short() {
+            mapped_range
         } else {
-            FileRange { len: whole.len.min(SEND_BYTES as u64), ..whole }
+            FileRange { len: mapped_range.len.min(SEND_BYTES as u64), ..mapped_range }
         };
-        if !reads.joined.resolve(part).is_some_and(|part| reads.may_send(part)) {
-            let sending = self.send_in_background(object.cloned(), socket, slices, way);
-            return Ok(SendOutcome::FromDisk(Box::pin(sending)));
+        if !reads.joined_maps.resolve(range).is_some_and(|range| reads.may_send(range)) {
+            let send_result = self.send_in_background(object.cloned(), socket, slices, read_path);
+            return Ok(SendOutcome::FromDisk(Box::pin(send_result)));
         }
-        let sent = self.send_detecting_disk_wait(socket, slices, (index, part), way)?;
-        if is_counted {
-            let before: usize = slices[..index].iter().map(|slice| slice.len()).sum();
-            if sent > before {
-                reads.zero_copy.record(way, (sent - before) as u64);
+        let sent = self.send_detecting_disk_wait(socket, slices, (index, range), read_path)?;
+        if records_stats {
+            let prefix_len: usize = slices[..index].iter().map(|slice| slice.len()).sum();
+            if sent > prefix_len {
+                reads.zero_copy.record(read_path, (sent - prefix_len) as u64);
             }
         }
         Ok(SendOutcome::Sent(sent))
@@ -102,46 +103,48 @@ impl RawDiskCache {
         &self,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        way: ReadPath,
+        read_path: ReadPath,
     ) -> Option<io::Result<usize>> {
         let frames = self.engine().disk.frames();
         let zero_copy = self.zero_copy();
         let run = frames.first_spliceable_run(slices)?;
-        let before = &slices[..run.start];
+        let prefix = &slices[..run.start];
         let run = &slices[run];
-        let len = |slices: &[IoSlice<'_>]| slices.iter().map(|slice| slice.len()).sum::<usize>();
-        let is_counted = way == ReadPath::Pread && zero_copy.prefers_zero_copy(len(run) as u64);
-        if way != ReadPath::Sendfile && !is_counted {
+        let total_len =
+            |slices: &[IoSlice<'_>]| slices.iter().map(|slice| slice.len()).sum::<usize>();
+        let records_stats =
+            read_path == ReadPath::Pread && zero_copy.prefers_zero_copy(total_len(run) as u64);
+        if read_path != ReadPath::Sendfile && !records_stats {
             return None;
         }
-        let head = match len(before) {
+        let prefix_sent = match total_len(prefix) {
             0 => 0,
-            wanted => match send_slices(socket, before, true) {
-                Ok(sent) if sent == wanted => sent,
-                short => return Some(short),
+            prefix_len => match send_slices(socket, prefix, true) {
+                Ok(sent) if sent == prefix_len => sent,
+                result => return Some(result),
             },
         };
         match frames.splice(socket, run) {
             Some(Ok(sent)) => {
-                if is_counted {
+                if records_stats {
                     zero_copy.record(ReadPath::Sendfile, sent as u64);
                 }
-                Some(Ok(head + sent))
+                Some(Ok(prefix_sent + sent))
             }
             // Report the bytes that were already sent instead of the failure. The next call will hit the same error.
-            _ if head > 0 => Some(Ok(head)),
-            failed => failed,
+            _ if prefix_sent > 0 => Some(Ok(prefix_sent)),
+            failure => failure,
         }
     }
 
     /// Returns the range of the cache file that [`Self::try_send`] would send next from `slices`. Returns `None` if no slice is
     /// memory-mapped, in which case sending cannot wait for the disk.
     pub fn next_part(&self, slices: &[IoSlice<'_>]) -> Option<FileRange> {
-        self.first_mapped(slices).map(|(_, part)| part)
+        self.first_mapped(slices).map(|(_, range)| range)
     }
 
     /// Sends `slices` to `socket` without waiting, and returns the number of bytes sent, which may be short. Slices of the memory-mapped
-    /// cache file go through `sendfile` if `way` is [`ReadPath::Sendfile`] and `sendfile` is safe on this file. Otherwise the kernel copies
+    /// cache file go through `sendfile` if `read_path` is [`ReadPath::Sendfile`] and `sendfile` is safe on this file. Otherwise the kernel copies
     /// them; they are never read in user space.
     ///
     /// If the range from [`Self::next_part`] is not in the page cache, this call waits for the disk and sends unverified bytes. So check
@@ -153,30 +156,30 @@ impl RawDiskCache {
         &self,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        way: ReadPath,
+        read_path: ReadPath,
     ) -> io::Result<usize> {
-        let Some((index, part)) = self.first_mapped(slices) else {
+        let Some((index, range)) = self.first_mapped(slices) else {
             return send_slices(socket, slices, false);
         };
-        self.send_detecting_disk_wait(socket, slices, (index, part), way)
+        self.send_detecting_disk_wait(socket, slices, (index, range), read_path)
     }
 
-    /// Sends `slices` up to and including the first memory-mapped slice, whose index and file range are in `next`. The write may be short.
+    /// Sends `slices` up to and including the first memory-mapped slice, whose index and file range are in `first_mapped`. The write may be short.
     /// If the send blocks on the disk, that is counted in the statistics.
     fn send_detecting_disk_wait(
         &self,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        next: (usize, FileRange),
-        way: ReadPath,
+        first_mapped: (usize, FileRange),
+        read_path: ReadPath,
     ) -> io::Result<usize> {
-        let by_reference = way == ReadPath::Sendfile && self.info().sendfile;
-        let send = || send_part(&self.engine().reads, socket, slices, next, by_reference);
-        let (sent, blocked) = stall::detect_disk_wait(send);
-        if blocked {
+        let use_sendfile = read_path == ReadPath::Sendfile && self.info().sendfile;
+        let send = || send_part(&self.engine().reads, socket, slices, first_mapped, use_sendfile);
+        let (result, waited_for_disk) = stall::detect_disk_wait(send);
+        if waited_for_disk {
             ZeroCopyManager::count_blocked_send();
         }
-        sent
+        result
     }
 
     /// Sends bytes of `object` that must first be read from the disk. Use it instead of [`Self::try_send`] when the range from
@@ -189,9 +192,9 @@ impl RawDiskCache {
         object: &Object,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        way: ReadPath,
+        read_path: ReadPath,
     ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
-        self.send_in_background(Some(object.clone()), socket, slices, way)
+        self.send_in_background(Some(object.clone()), socket, slices, read_path)
     }
 
     fn send_in_background(
@@ -199,20 +202,20 @@ impl RawDiskCache {
         object: Option<Object>,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        way: ReadPath,
+        read_path: ReadPath,
     ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
-        let found = self.first_mapped(slices);
-        let before = slices.iter().take(found.map_or(0, |(index, _)| index));
+        let first_mapped = self.first_mapped(slices);
+        let prefix = slices.iter().take(first_mapped.map_or(0, |(index, _)| index));
         let transfer = FromDisk {
             reads: self.engine().reads.clone(),
             object,
-            part: found.map(|(_, part)| part),
-            before: before.flat_map(|slice| slice.iter().copied()).collect(),
+            range: first_mapped.map(|(_, range)| range),
+            prefix: prefix.flat_map(|slice| slice.iter().copied()).collect(),
             // Duplicate the descriptor, because the caller may close the socket before the job has finished.
             socket: socket.try_clone_to_owned().ok(),
-            by_reference: way == ReadPath::Sendfile && self.info().sendfile,
+            use_sendfile: read_path == ReadPath::Sendfile && self.info().sendfile,
         };
-        let job = self.engine().disk.blocking.run(move || transfer.run());
+        let job = self.engine().disk.blocking_pool.run(move || transfer.run());
         async move { job.await.ok_or_else(|| io::Error::other(CacheError::Closed))? }
     }
 
@@ -242,9 +245,12 @@ impl RawDiskCache {
         range: FileRange,
     ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
         let reads = self.engine().reads.clone();
-        let job = self.engine().disk.blocking.run(move || {
-            let place = reads.joined.resolve(range).ok_or(CacheError::Closed)?;
-            reads.owner_of(object.as_ref(), place).ok_or(CacheError::Closed)?.copy_file_range(place)
+        let job = self.engine().disk.blocking_pool.run(move || {
+            let file_range = reads.joined_maps.resolve(range).ok_or(CacheError::Closed)?;
+            reads
+                .owner_of(object.as_ref(), file_range)
+                .ok_or(CacheError::Closed)?
+                .copy_file_range(file_range)
         });
         async move { job.await.ok_or(CacheError::Closed)? }
     }
@@ -257,13 +263,19 @@ impl RawDiskCache {
     fn first_mapped_within(
         &self,
         slices: &[IoSlice<'_>],
-        most_bytes: usize,
+        max_bytes: usize,
     ) -> Option<(usize, FileRange)> {
-        let mut found = slices.iter().enumerate();
-        let (index, range) = found.find_map(|(index, slice)| Some((index, self.locate(slice)?)))?;
+        let mut indexed_slices = slices.iter().enumerate();
+        let (index, range) =
+            indexed_slices.find_map(|(index, slice)| Some((index, self.locate(slice)?)))?;
         // Stop at the end of the contiguous range, because a body that is stored in several parts may continue elsewhere in the file.
-        let len = self.engine().reads.joined.resolve(range).map_or(range.len, |place| place.len);
-        Some((index, FileRange { len: len.min(most_bytes as u64), ..range }))
+        let len = self
+            .engine()
+            .reads
+            .joined_maps
+            .resolve(range)
+            .map_or(range.len, |file_range| file_range.len);
+        Some((index, FileRange { len: len.min(max_bytes as u64), ..range }))
     }
 }
 
@@ -273,37 +285,37 @@ fn send_part(
     socket: BorrowedFd<'_>,
     slices: &[IoSlice<'_>],
     (index, part): (usize, FileRange),
-    by_reference: bool,
+    use_sendfile: bool,
 ) -> io::Result<usize> {
-    let (before, rest) = slices.split_at(index);
-    if by_reference {
-        let wanted: usize = before.iter().map(|slice| slice.len()).sum();
-        let sent = if wanted > 0 { send_slices(socket, before, true)? } else { 0 };
-        if sent < wanted {
+    let (prefix, rest) = slices.split_at(index);
+    if use_sendfile {
+        let prefix_len: usize = prefix.iter().map(|slice| slice.len()).sum();
+        let sent = if prefix_len > 0 { send_slices(socket, prefix, true)? } else { 0 };
+        if sent < prefix_len {
             return Ok(sent);
         }
         return match sendfile(reads, socket, part) {
-            Ok(more) => Ok(sent + more),
+            Ok(file_bytes) => Ok(sent + file_bytes),
             // Report the bytes that were sent; the next call meets the same error.
             Err(_) if sent > 0 => Ok(sent),
             Err(error) => Err(error),
         };
     }
-    let mut run = [IoSlice::new(&[]); MAX_IO_SLICES];
-    let (Some(head), Some(mapped)) = (run.get_mut(..=index), rest.first()) else {
-        return send_slices(socket, before, true);
+    let mut io_slices = [IoSlice::new(&[]); MAX_IO_SLICES];
+    let (Some(head), Some(mapped)) = (io_slices.get_mut(..=index), rest.first()) else {
+        return send_slices(socket, prefix, true);
     };
     let len = usize::try_from(part.len).unwrap_or(SEND_BYTES);
-    head[..index].copy_from_slice(before);
+    head[..index].copy_from_slice(prefix);
     head[index] = IoSlice::new(&mapped[..len]);
     send_slices(socket, head, false)
 }
 
 /// Sends a range of the cache file with `sendfile`.
-fn sendfile(reads: &ReadSide, socket: BorrowedFd<'_>, part: FileRange) -> io::Result<usize> {
+fn sendfile(reads: &ReadSide, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
     let file = reads.disk.device.file().ok_or(io::ErrorKind::Unsupported)?;
-    let part = reads.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
-    file.sendfile(socket, part)
+    let range = reads.joined_maps.resolve(range).ok_or(io::ErrorKind::InvalidInput)?;
+    file.sendfile(socket, range)
 }
 
 /// A job for a blocking thread: reads a range of the cache file, verifies it and sends it to a socket.
@@ -311,30 +323,30 @@ struct FromDisk {
     reads: Arc<ReadSide>,
     /// The object expected to contain the file range. Its checksums are needed to verify the range.
     object: Option<Object>,
-    part: Option<FileRange>,
+    range: Option<FileRange>,
     /// Bytes to send before the file range, such as response headers or a multipart boundary.
-    before: Vec<u8>,
+    prefix: Vec<u8>,
     /// A duplicate of the socket's descriptor. `None` if duplicating failed, in which case the file range is read but not sent.
     socket: Option<OwnedFd>,
-    by_reference: bool,
+    use_sendfile: bool,
 }
 
 impl FromDisk {
     fn run(self) -> io::Result<usize> {
-        let Some(part) = self.part else { return Ok(0) };
+        let Some(range) = self.range else { return Ok(0) };
         let reads = &self.reads;
-        let place = reads.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
-        let Some(owner) = reads.owner_of(self.object.as_ref(), place) else {
+        let file_range = reads.joined_maps.resolve(range).ok_or(io::ErrorKind::InvalidInput)?;
+        let Some(owner) = reads.owner_of(self.object.as_ref(), file_range) else {
             return Err(io::Error::other("mapped bytes cannot be verified without their object"));
         };
-        owner.page_in_blocking(place).map_err(io::Error::other)?;
-        let len = usize::try_from(place.len).map_err(io::Error::other)?;
+        owner.page_in_blocking(file_range).map_err(io::Error::other)?;
+        let len = usize::try_from(file_range.len).map_err(io::Error::other)?;
         let file = reads.disk.mapped_file().ok_or(io::ErrorKind::Unsupported)?;
-        file.clear_accessed(place);
-        let mapped = file.slice(place.offset, len);
+        file.clear_accessed(file_range);
+        let mapped = file.slice(file_range.offset, len);
         let (Some(mapped), Some(socket)) = (mapped, self.socket) else { return Ok(0) };
-        let slices = [IoSlice::new(&self.before), IoSlice::new(mapped.as_ref())];
-        match send_part(reads, socket.as_fd(), &slices, (1, place), self.by_reference) {
+        let slices = [IoSlice::new(&self.prefix), IoSlice::new(mapped.as_ref())];
+        match send_part(reads, socket.as_fd(), &slices, (1, file_range), self.use_sendfile) {
             Err(error) if is_transient(&error) => Ok(0),
             sent => sent,
         }

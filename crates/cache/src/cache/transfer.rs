@@ -44,7 +44,7 @@ impl TransferState {
     async fn writable(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
         let reactor = match &mut *self.reactor.lock() {
             Some(reactor) => reactor.clone(),
-            none => none.insert(Arc::new(Reactor::start()?)).clone(),
+            empty_slot => empty_slot.insert(Arc::new(Reactor::start()?)).clone(),
         };
         reactor.writable(socket).await
     }
@@ -52,7 +52,7 @@ impl TransferState {
     /// Whether `sendfile` is currently avoided on blocking sockets, because a recent send blocked its thread. The pause applies to all
     /// blocking sockets, because the cause (such as the kernel's TCP memory limit) may affect thousands of them.
     fn is_sendfile_paused(&self) -> bool {
-        self.last_wait.lock().is_some_and(|wait| wait.elapsed() < SENDFILE_PAUSE)
+        self.last_wait.lock().is_some_and(|blocked_at| blocked_at.elapsed() < SENDFILE_PAUSE)
     }
 }
 
@@ -88,7 +88,7 @@ impl<'a> SocketTransfer<'a> {
     /// Sends the body, and returns its length.
     pub(super) async fn run(mut self) -> Result<u64, CacheError> {
         let cache = self.cache;
-        let failed = |source| cache.io_error(SEND_OPERATION, source);
+        let send_error = |source| cache.io_error(SEND_OPERATION, source);
         while self.sent < self.object.len() {
             match self.send_next().await? {
                 Ok(bytes) => {
@@ -99,10 +99,10 @@ impl<'a> SocketTransfer<'a> {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    cache.0.transfers.writable(self.socket).await.map_err(failed)?;
+                    cache.0.transfers.writable(self.socket).await.map_err(send_error)?;
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(send_error(error)),
             }
         }
         self.record_stats();
@@ -127,26 +127,26 @@ impl<'a> SocketTransfer<'a> {
         if self.way == ReadPath::Pread {
             return Ok(None);
         }
-        let next = self.next_range(SEND_BYTES as u64);
-        if !self.object.is_ready(next.clone()) {
-            self.object.prepare(next.clone()).await?;
-            if !self.object.is_ready(next.clone()) {
+        let range = self.next_range(SEND_BYTES as u64);
+        if !self.object.is_ready(range.clone()) {
+            self.object.prepare(range.clone()).await?;
+            if !self.object.is_ready(range.clone()) {
                 return Ok(None);
             }
         }
-        Ok(self.object.slices().and_then(|slices| slices.slice(next)))
+        Ok(self.object.slices().and_then(|slices| slices.slice(range)))
     }
 
-    /// Returns the next body range to send. It has at most `most_bytes` bytes, and stays within the current read window
+    /// Returns the next body range to send. It has at most `max_bytes` bytes, and stays within the current read window
     /// ([`Object::window_at`]).
-    fn next_range(&self, most_bytes: u64) -> Range<u64> {
-        self.sent..self.object.window_at(self.sent).end.min(self.sent + most_bytes)
+    fn next_range(&self, max_bytes: u64) -> Range<u64> {
+        self.sent..self.object.window_at(self.sent).end.min(self.sent + max_bytes)
     }
 
     fn send_mapped(&mut self, mapped: &[u8]) -> io::Result<usize> {
-        let by_reference = self.way == ReadPath::Sendfile
+        let use_sendfile = self.way == ReadPath::Sendfile
             && !(self.cache.0.transfers.is_sendfile_paused() && may_wait(self.socket, true)?);
-        if by_reference {
+        if use_sendfile {
             self.send(mapped, ReadPath::Sendfile)
                 .inspect(|sent| self.sendfile_bytes += *sent as u64)
         } else {
@@ -154,19 +154,19 @@ impl<'a> SocketTransfer<'a> {
         }
     }
 
-    /// Sends a prefix of `bytes` by the method `way`, and returns the number of bytes sent. Fails with [`io::ErrorKind::WouldBlock`] if the
+    /// Sends a prefix of `bytes` by the method `read_path`, and returns the number of bytes sent. Fails with [`io::ErrorKind::WouldBlock`] if the
     /// send buffer is full, even on a blocking socket.
-    fn send(&self, bytes: &[u8], way: ReadPath) -> io::Result<usize> {
-        let send = |bytes| self.cache.try_send(self.socket, &[IoSlice::new(bytes)], way);
-        if !may_wait(self.socket, way == ReadPath::Sendfile)? {
+    fn send(&self, bytes: &[u8], read_path: ReadPath) -> io::Result<usize> {
+        let send = |bytes| self.cache.try_send(self.socket, &[IoSlice::new(bytes)], read_path);
+        if !may_wait(self.socket, read_path == ReadPath::Sendfile)? {
             return send(bytes);
         }
         // The socket may block, so send only as much as should fit, with a minimal timeout. Setting `O_NONBLOCK` instead would also make
         // other threads' reads on this socket fail.
-        let offered = bytes.len().min(writable_bytes(self.socket)?);
-        let sent = with_least_timeout(self.socket, || send(&bytes[..offered]));
+        let send_len = bytes.len().min(writable_bytes(self.socket)?);
+        let sent = with_least_timeout(self.socket, || send(&bytes[..send_len]));
         let has_waited = match &sent {
-            Ok(sent) => *sent < offered,
+            Ok(sent) => *sent < send_len,
             Err(error) => error.kind() == io::ErrorKind::WouldBlock,
         };
         if has_waited {
@@ -179,11 +179,11 @@ impl<'a> SocketTransfer<'a> {
     /// read.
     fn record_stats(&self) {
         let is_empty = self.object.is_empty();
-        for (way, bytes) in
+        for (read_path, bytes) in
             [(ReadPath::Sendfile, self.sendfile_bytes), (ReadPath::Mapped, self.mapped_bytes)]
         {
-            if bytes > 0 || is_empty && way == self.way {
-                self.cache.record(way, bytes);
+            if bytes > 0 || is_empty && read_path == self.way {
+                self.cache.record(read_path, bytes);
             }
         }
     }
@@ -194,8 +194,8 @@ fn choose_read_path(cache: &RawDiskCache) -> ReadPath {
     if !cache.engine().reads.tracks_pages() {
         return ReadPath::Pread;
     }
-    let by_reference = cache.info().sendfile && cache.zero_copy().config().enable_sendfile;
-    if by_reference { ReadPath::Sendfile } else { ReadPath::Mapped }
+    let use_sendfile = cache.info().sendfile && cache.zero_copy().config().enable_sendfile;
+    if use_sendfile { ReadPath::Sendfile } else { ReadPath::Mapped }
 }
 
 /// Estimates how many bytes `socket` accepts without blocking. Fails with [`io::ErrorKind::WouldBlock`] if its send buffer is full.

@@ -21,8 +21,8 @@ impl RawDiskCache {
     pub async fn flush(&self) -> Result<(), CacheError> {
         let disk = &self.engine().disk;
         let shared_disk = disk.clone();
-        let flushed =
-            disk.blocking.run(move || shared_disk.flush()).await.ok_or(CacheError::Closed)?;
-        flushed.map(drop).map_err(|source| disk.io_error("flushing", source))
+        let result =
+            disk.blocking_pool.run(move || shared_disk.flush()).await.ok_or(CacheError::Closed)?;
+        result.map(drop).map_err(|source| disk.io_error("flushing", source))
     }
 }

@@ -94,7 +94,7 @@ pub fn fsck(
     mut progress: impl FnMut(FsckProgress),
 ) -> Result<FsckReport, CacheError> {
     let path = path.as_ref();
-    let failed =
+    let io_error =
         |what| move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source };
     let file = CacheFile::open_for_reading(path)?;
     let (superblock, metadata_damage) = read_superblock(&file, path)?;
@@ -102,9 +102,9 @@ pub fn fsck(
     let index_memory = superblock.layout.max_entries().saturating_mul(32);
     let recovered =
         recover(&file, &superblock.layout, superblock.epoch, Some(index_memory), |_| false)
-            .map_err(failed("reading the index"))?;
-    let RecoveredState { index, map, purges, damage, .. } = recovered;
-    let mut check = Check {
+            .map_err(io_error("reading the index"))?;
+    let RecoveredState { index, space_map: map, purges, damage, .. } = recovered;
+    let mut checker = Check {
         file: &file,
         superblock: &superblock,
         rules: &purges.rules,
@@ -112,10 +112,10 @@ pub fn fsck(
         parts: HashSet::new(),
         chunk: vec![0; CHUNK_BYTES],
     };
-    check.report.metadata_damage = metadata_damage.into_iter().chain(damage).collect();
-    check.report.capacity = superblock.layout.capacity();
-    check.report.regions = superblock.layout.regions;
-    check.report.regions_used = superblock.layout.regions - map.free_regions();
+    checker.report.metadata_damage = metadata_damage.into_iter().chain(damage).collect();
+    checker.report.capacity = superblock.layout.capacity();
+    checker.report.regions = superblock.layout.regions;
+    checker.report.regions_used = superblock.layout.regions - map.free_regions();
     let total = index.len();
     let mut entries = Vec::new();
     (0..index.shards()).for_each(|shard| index.copy_shard(shard, &mut entries));
@@ -123,29 +123,29 @@ pub fn fsck(
     // that the disk can read ahead.
     entries.sort_unstable_by_key(|(_, location)| (!location.is_internal(), location.unit()));
     for (done, (hash, location)) in (1..).zip(entries) {
-        if let Err(error) = check.check_extent(hash, location) {
+        if let Err(error) = checker.check_extent(hash, location) {
             // Report an unreadable sector as a damaged object, as a running node would, and continue the check.
             let offset = location.unit() * UNIT_BYTES;
-            check.report_damage(None, offset, format!("cannot be read: {error}"));
+            checker.report_damage(None, offset, format!("cannot be read: {error}"));
         }
-        progress(FsckProgress { done, total, bytes: check.report.bytes });
+        progress(FsckProgress { done, total, bytes: checker.report.bytes });
     }
-    Ok(check.report)
+    Ok(checker.report)
 }
 
 fn read_superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<String>), CacheError> {
     let mut damage = Vec::new();
-    let mut found = None;
-    let mut ours = false;
+    let mut valid_superblock = None;
+    let mut has_magic = false;
     for (copy, offset) in [0, BLOCK_BYTES].into_iter().enumerate() {
         let mut block = [0; BLOCK_LEN];
         if let Err(error) = file.read_at(&mut block, offset) {
             damage.push(format!("superblock {copy}: {error}"));
             continue;
         }
-        ours |= Superblock::has_magic(&block);
+        has_magic |= Superblock::has_magic(&block);
         match Superblock::decode(&block) {
-            Ok(superblock) => found = found.or(Some(superblock)),
+            Ok(superblock) => valid_superblock = valid_superblock.or(Some(superblock)),
             Err(
                 error @ (FormatError::NewerVersion { .. } | FormatError::UnknownFeature { .. }),
             ) => {
@@ -157,9 +157,9 @@ fn read_superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<Str
             Err(error) => damage.push(format!("superblock {copy}: {error}")),
         }
     }
-    match found {
+    match valid_superblock {
         Some(superblock) => Ok((superblock, damage)),
-        None if ours => Err(CacheError::Damaged { path: path.to_path_buf() }),
+        None if has_magic => Err(CacheError::Damaged { path: path.to_path_buf() }),
         None => Err(CacheError::Foreign { path: path.to_path_buf() }),
     }
 }
@@ -177,17 +177,18 @@ struct Check<'a> {
 impl Check<'_> {
     fn check_extent(&mut self, hash: u64, location: Location) -> io::Result<()> {
         let offset = location.unit() * UNIT_BYTES;
-        let left = self.superblock.layout.size - offset;
-        let mut head = vec![0; usize::try_from(left.min(BLOCK_BYTES)).unwrap_or(BLOCK)];
-        self.file.read_at(&mut head, offset)?;
-        let len = ExtentHeader::peek_len(&head).unwrap_or(0).min(MAX_HEADER_BYTES);
-        if len > head.len() && len as u64 <= left {
-            head.resize(len, 0);
-            self.file.read_at(&mut head, offset)?;
+        let remaining = self.superblock.layout.size - offset;
+        let mut header_bytes =
+            vec![0; usize::try_from(remaining.min(BLOCK_BYTES)).unwrap_or(BLOCK)];
+        self.file.read_at(&mut header_bytes, offset)?;
+        let header_len = ExtentHeader::peek_len(&header_bytes).unwrap_or(0).min(MAX_HEADER_BYTES);
+        if header_len > header_bytes.len() && header_len as u64 <= remaining {
+            header_bytes.resize(header_len, 0);
+            self.file.read_at(&mut header_bytes, offset)?;
         }
         // Report damage only for whole objects. A damaged part of a large body is reported later, under the object that it belongs to.
         let is_object = !location.is_internal();
-        let view = match ExtentHeader::parse(&head) {
+        let view = match ExtentHeader::parse(&header_bytes) {
             Ok(view) => view,
             Err(error) => {
                 if is_object {
@@ -196,29 +197,30 @@ impl Check<'_> {
                 return Ok(());
             }
         };
-        let genuine = view.key_hash() == hash
+        let matches_index = view.key_hash() == hash
             && hash_key(&self.superblock.secret, view.key()) == hash
             && Location::seq_low(view.seq()) == location.seq_bits();
-        if !genuine && is_object {
-            let what = "the header does not match the index entry".to_owned();
-            self.report_damage(Some(view.key()), offset, what);
+        if !matches_index && is_object {
+            let message = "the header does not match the index entry".to_owned();
+            self.report_damage(Some(view.key()), offset, message);
         }
-        let purged = |rule: &PurgeRule| rule.covers(view.generation(), view.key(), view.tags());
-        if !genuine || is_object && self.rules.iter().any(purged) {
+        let covers_object =
+            |rule: &PurgeRule| rule.covers(view.generation(), view.key(), view.tags());
+        if !matches_index || is_object && self.rules.iter().any(covers_object) {
             // Skip mismatched and purged entries. A purged object may still be in the index, but readers can no longer find it.
             return Ok(());
         }
-        let sound = self.check_body(&view, offset)?;
+        let is_intact = self.check_body(&view, offset)?;
         if !is_object {
-            if sound {
+            if is_intact {
                 self.parts.insert(hash);
             }
-        } else if !sound {
-            let what = "the body fails its checksum".to_owned();
-            self.report_damage(Some(view.key()), offset, what);
+        } else if !is_intact {
+            let message = "the body fails its checksum".to_owned();
+            self.report_damage(Some(view.key()), offset, message);
         } else if !self.has_all_parts(&view) {
-            let what = "a part of the body is missing or fails its checksum".to_owned();
-            self.report_damage(Some(view.key()), offset, what);
+            let message = "a part of the body is missing or fails its checksum".to_owned();
+            self.report_damage(Some(view.key()), offset, message);
         } else {
             self.report.objects += 1;
             self.report.bytes += view.body_len();
@@ -229,44 +231,49 @@ impl Check<'_> {
     fn has_all_parts(&self, view: &ExtentView<'_>) -> bool {
         view.divided().is_none_or(|divided| {
             (0..divided.part_count(view.body_len())).all(|part| {
-                let key = part::key(divided.body, part);
+                let key = part::key(divided.body_id, part);
                 self.parts.contains(&hash_bytes(&self.superblock.secret, &key))
             })
         })
     }
 
     fn check_body(&mut self, view: &ExtentView<'_>, offset: u64) -> io::Result<bool> {
-        let body = offset + u64::from(view.body_offset());
-        let mut sums = vec![0; CHUNK_BYTES / 4];
-        let chunks = view.inline_len().div_ceil(CHUNK_BYTES as u64);
-        let per_read = (sums.len() / 4) as u64;
-        for chunk in 0..chunks {
-            let place = usize::try_from(chunk % per_read).unwrap_or(0) * 4;
-            if place == 0 {
-                let count = usize::try_from((chunks - chunk).min(per_read)).unwrap_or(0);
-                self.file
-                    .read_at(&mut sums[..4 * count], offset + view.trailer_offset() + 4 * chunk)?;
+        let body_offset = offset + u64::from(view.body_offset());
+        let mut checksums = vec![0; CHUNK_BYTES / 4];
+        let chunk_count = view.inline_len().div_ceil(CHUNK_BYTES as u64);
+        let checksums_per_read = (checksums.len() / 4) as u64;
+        for chunk in 0..chunk_count {
+            let checksum_offset = usize::try_from(chunk % checksums_per_read).unwrap_or(0) * 4;
+            if checksum_offset == 0 {
+                let count =
+                    usize::try_from((chunk_count - chunk).min(checksums_per_read)).unwrap_or(0);
+                self.file.read_at(
+                    &mut checksums[..4 * count],
+                    offset + view.trailer_offset() + 4 * chunk,
+                )?;
             }
-            let at = chunk * CHUNK_BYTES as u64;
-            let len = usize::try_from((view.inline_len() - at).min(CHUNK_BYTES as u64))
+            let chunk_offset = chunk * CHUNK_BYTES as u64;
+            let len = usize::try_from((view.inline_len() - chunk_offset).min(CHUNK_BYTES as u64))
                 .unwrap_or(CHUNK_BYTES);
-            self.file.read_at(&mut self.chunk[..len], body + at)?;
-            if crc32c(&self.chunk[..len]).to_le_bytes() != sums[place..place + 4] {
+            self.file.read_at(&mut self.chunk[..len], body_offset + chunk_offset)?;
+            if crc32c(&self.chunk[..len]).to_le_bytes()
+                != checksums[checksum_offset..checksum_offset + 4]
+            {
                 return Ok(false);
             }
         }
-        if !view.is_stamped || chunks == 0 {
+        if !view.is_stamped || chunk_count == 0 {
             return Ok(true);
         }
         let mut trailer =
-            vec![0; 4 * usize::try_from(chunks).map_err(io::Error::other)? + STAMP_BYTES];
+            vec![0; 4 * usize::try_from(chunk_count).map_err(io::Error::other)? + STAMP_BYTES];
         self.file.read_at(&mut trailer, offset + view.trailer_offset())?;
-        let (sums, found) = trailer.split_at(trailer.len() - STAMP_BYTES);
-        Ok(ChecksumStamp { hash: view.key_hash(), stored_ms: view.stored_ms() }.compute(sums)
-            == found)
+        let (checksums, stored_stamp) = trailer.split_at(trailer.len() - STAMP_BYTES);
+        Ok(ChecksumStamp { hash: view.key_hash(), stored_ms: view.stored_ms() }.compute(checksums)
+            == stored_stamp)
     }
 
-    fn report_damage(&mut self, key: Option<&str>, offset: u64, what: String) {
-        self.report.damaged.push(FsckDamage { key: key.map(str::to_owned), offset, what });
+    fn report_damage(&mut self, key: Option<&str>, offset: u64, message: String) {
+        self.report.damaged.push(FsckDamage { key: key.map(str::to_owned), offset, what: message });
     }
 }

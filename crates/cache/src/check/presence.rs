@@ -40,9 +40,9 @@ impl FileAtPath {
     pub(crate) fn from_file(path: &Path, file: &CacheFile) -> io::Result<Self> {
         // Store an absolute path, because the program may change its working directory later.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
-        let found = file.metadata()?;
+        let metadata = file.metadata()?;
         // Record a length of 0 for a block device, because its metadata reports no length to compare with later.
-        let len = if found.is_file() { file.len() } else { 0 };
+        let len = if metadata.is_file() { file.len() } else { 0 };
         let identity = file.identity()?;
         Ok(Self { path, identity, len, shortest: AtomicU64::new(len) })
     }
@@ -67,9 +67,9 @@ impl FileAtPath {
         if self.identity != identity {
             return Ok(Presence::Replaced);
         }
-        let shortest = self.shortest.fetch_min(len, Ordering::Relaxed).min(len);
-        Ok(if shortest < self.len {
-            Presence::Truncated { len: shortest }
+        let min_seen_len = self.shortest.fetch_min(len, Ordering::Relaxed).min(len);
+        Ok(if min_seen_len < self.len {
+            Presence::Truncated { len: min_seen_len }
         } else {
             Presence::InPlace
         })

@@ -53,9 +53,9 @@ enum StepFailure {
 struct ExtentReader<'a> {
     reads: &'a ReadSide,
     version: Version,
-    blocks: PooledBuffer,
-    /// The file offset of the buffered bytes in `blocks`, or `u64::MAX` before the first read.
-    start: u64,
+    buffer: PooledBuffer,
+    /// The file offset of the buffered bytes in `buffer`, or `u64::MAX` before the first read.
+    buffer_offset: u64,
     _pin: PinGuard<'a>,
 }
 
@@ -114,13 +114,13 @@ impl ReadBack {
         let mut check = self.clone();
         let job = move || check.step_blocking().map(|bytes| (check, bytes));
         let (check, bytes) =
-            self.reads.disk.blocking.run(job).await.ok_or(CacheError::Closed)??;
+            self.reads.disk.blocking_pool.run(job).await.ok_or(CacheError::Closed)??;
         *self = check;
         Ok(bytes)
     }
 
     fn step_blocking(&mut self) -> Result<u64, CacheError> {
-        let trusts_disk = self.drops_unreadable && self.reads.can_read_superblock();
+        let may_drop_unreadable = self.drops_unreadable && self.reads.can_read_superblock();
         let outcome = self.try_step();
         let key = || self.key.to_string();
         match outcome {
@@ -128,15 +128,15 @@ impl ReadBack {
             Err(StepFailure::Gone) => Err(CacheError::PreconditionFailed { key: key() }),
             Err(StepFailure::Other(error)) => Err(error),
             Err(StepFailure::Unreadable(source))
-                if !(trusts_disk && self.reads.is_bad_sector(&source)) =>
+                if !(may_drop_unreadable && self.reads.is_bad_sector(&source)) =>
             {
                 Err(self.reads.disk.io_error("checking an object", source))
             }
             Err(StepFailure::Damaged | StepFailure::Unreadable(_)) => {
                 let catalog = &self.reads.catalog;
                 match &self.description {
-                    Some(known) => {
-                        catalog.drop_unusable(known, self.location, Removal::Corrupt);
+                    Some(description) => {
+                        catalog.drop_unusable(description, self.location, Removal::Corrupt);
                     }
                     None => catalog.forget_unreadable(self.hash, self.location),
                 }
@@ -154,11 +154,11 @@ impl ReadBack {
             return Err(StepFailure::Gone);
         }
         let object = match self.description.clone() {
-            Some(known) => known,
+            Some(description) => description,
             None => self.description.insert(extent.read_header(self.hash)?).clone(),
         };
         let len = object.meta.len;
-        let checked = match object.annex.divided {
+        let checked_range = match object.annex.divided {
             _ if position >= len => len..len,
             Some(divided) => self.check_part(divided, divided.part_at(position, len), len)?,
             None => {
@@ -166,9 +166,9 @@ impl ReadBack {
                 extent.check_body(&object, start..len.min(start + STEP_BYTES))?
             }
         };
-        self.position = Some(checked.end).filter(|end| *end < len);
-        reads.catalog.counters.scrubbed_bytes.add(checked.end - checked.start);
-        Ok(checked.end - checked.start)
+        self.position = Some(checked_range.end).filter(|end| *end < len);
+        reads.catalog.counters.scrubbed_bytes.add(checked_range.end - checked_range.start);
+        Ok(checked_range.end - checked_range.start)
     }
 
     /// Verifies one part of a body of `len` bytes, and returns the range of the body that the part holds.
@@ -179,7 +179,7 @@ impl ReadBack {
         len: u64,
     ) -> Result<Range<u64>, StepFailure> {
         let catalog = &self.reads.catalog;
-        let hash = catalog.part_hash(divided.body, part);
+        let hash = catalog.part_hash(divided.body_id, part);
         let Some(pinned) = catalog.find_and_pin(hash) else {
             // A missing part is normal, because eviction removes parts one by one. It counts as damage only if the object is protected from
             // eviction and has not been replaced.
@@ -187,7 +187,7 @@ impl ReadBack {
                 && catalog
                     .index
                     .find(self.hash)
-                    .is_some_and(|now| now.is_same_extent(self.location));
+                    .is_some_and(|location| location.is_same_extent(self.location));
             return Err(if is_kept { StepFailure::Damaged } else { StepFailure::Gone });
         };
         let mut extent = ExtentReader::new(&self.reads, pinned)?;
@@ -206,13 +206,13 @@ impl<'a> ExtentReader<'a> {
     /// releases that pin on drop.
     fn new(
         reads: &'a Arc<ReadSide>,
-        (location, (leader, seq)): (Location, (u32, u64)),
+        (location, (first_region, seq)): (Location, (u32, u64)),
     ) -> Result<Self, StepFailure> {
-        let pin = PinGuard::new(reads, leader);
-        let blocks = reads.disk.memory.spare.acquire(LONG_BUFFER_BYTES);
-        let blocks = blocks.map_err(|error| StepFailure::Other(error.into()))?;
+        let pin = PinGuard::new(reads, first_region);
+        let buffer = reads.disk.memory.spare.acquire(LONG_BUFFER_BYTES);
+        let buffer = buffer.map_err(|error| StepFailure::Other(error.into()))?;
         let version = Version { unit: location.unit(), seq };
-        Ok(Self { reads, version, blocks, start: u64::MAX, _pin: pin })
+        Ok(Self { reads, version, buffer, buffer_offset: u64::MAX, _pin: pin })
     }
 
     /// Reads and parses the stored header. Fails if the header is damaged or its key hash differs from `hash`.
@@ -220,8 +220,8 @@ impl<'a> ExtentReader<'a> {
         let reads = self.reads;
         let version = self.version;
         let offset = version.unit * UNIT_BYTES;
-        let beginning = self.read_range(offset..offset + UNIT_BYTES, 0)?;
-        let len = ExtentHeader::peek_len(beginning).ok_or(StepFailure::Damaged)?;
+        let prefix = self.read_range(offset..offset + UNIT_BYTES, 0)?;
+        let len = ExtentHeader::peek_len(prefix).ok_or(StepFailure::Damaged)?;
         let header = self.read_range(offset..offset + len as u64, 0)?;
         let description = reads.parse_header(header, version);
         description.filter(|description| description.hash == hash).ok_or(StepFailure::Damaged)
@@ -235,38 +235,46 @@ impl<'a> ExtentReader<'a> {
         range: Range<u64>,
     ) -> Result<Range<u64>, StepFailure> {
         let is_whole = range == (0..extent.meta.len);
-        let end_of_trailer = extent.trailer + extent.trailer_len() as u64;
-        let ahead = if is_whole { end_of_trailer } else { extent.body + range.end };
-        let mut sums = Vec::new();
+        let end_of_trailer = extent.trailer_offset + extent.trailer_len() as u64;
+        let read_ahead_end = if is_whole { end_of_trailer } else { extent.body_offset + range.end };
+        let mut checksums = Vec::new();
         for start in range.clone().step_by(CHUNK_BYTES) {
-            let chunk = extent.body + start..extent.body + range.end.min(start + CHUNK);
-            sums.extend(crc32c(self.read_range(chunk, ahead)?).to_le_bytes());
+            let chunk =
+                extent.body_offset + start..extent.body_offset + range.end.min(start + CHUNK);
+            checksums.extend(crc32c(self.read_range(chunk, read_ahead_end)?).to_le_bytes());
         }
-        let is_sound = if is_whole {
-            let stored = extent.parse_sums(self.read_range(extent.trailer..end_of_trailer, 0)?);
-            stored.is_some_and(|stored| stored.as_flattened() == sums)
+        let is_intact = if is_whole {
+            let stored_checksums =
+                extent.parse_sums(self.read_range(extent.trailer_offset..end_of_trailer, 0)?);
+            stored_checksums
+                .is_some_and(|stored_checksums| stored_checksums.as_flattened() == checksums)
         } else {
-            let first = extent.trailer + range.start / CHUNK * 4;
-            self.read_range(first..first + sums.len() as u64, 0)? == sums
+            let checksum_offset = extent.trailer_offset + range.start / CHUNK * 4;
+            self.read_range(checksum_offset..checksum_offset + checksums.len() as u64, 0)?
+                == checksums
         };
-        if is_sound { Ok(range) } else { Err(StepFailure::Damaged) }
+        if is_intact { Ok(range) } else { Err(StepFailure::Damaged) }
     }
 
-    /// Reads `range` of the file, at most 64 KiB. Read-ahead stops at the offset `ahead`, so that a bad sector in the next object does not
+    /// Reads `range` of the file, at most 64 KiB. Read-ahead stops at the offset `read_ahead_end`, so that a bad sector in the next object does not
     /// count as damage to this object.
-    fn read_range(&mut self, range: Range<u64>, ahead: u64) -> Result<&[u8], StepFailure> {
-        let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
-        if range.start < self.start || range.end - self.start > self.blocks.len() as u64 {
-            self.start = range.start / BLOCK_BYTES * BLOCK_BYTES;
-            let len = range.end.max(ahead).next_multiple_of(BLOCK_BYTES) - self.start;
-            let resized = self.blocks.set_len(index(len).min(LONG_BUFFER_BYTES));
+    fn read_range(&mut self, range: Range<u64>, read_ahead_end: u64) -> Result<&[u8], StepFailure> {
+        let to_index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
+        if range.start < self.buffer_offset
+            || range.end - self.buffer_offset > self.buffer.len() as u64
+        {
+            self.buffer_offset = range.start / BLOCK_BYTES * BLOCK_BYTES;
+            let len =
+                range.end.max(read_ahead_end).next_multiple_of(BLOCK_BYTES) - self.buffer_offset;
+            let resized = self.buffer.set_len(to_index(len).min(LONG_BUFFER_BYTES));
             resized.map_err(|error| StepFailure::Other(error.into()))?;
-            let buffers = &mut [IoSliceMut::new(&mut self.blocks)];
-            let read = self.reads.disk.device.read_direct(buffers, self.start);
+            let buffers = &mut [IoSliceMut::new(&mut self.buffer)];
+            let read = self.reads.disk.device.read_direct(buffers, self.buffer_offset);
             read.map_err(StepFailure::Unreadable)?;
         }
-        let wanted = index(range.start - self.start)..index(range.end - self.start);
-        self.blocks.get(wanted).ok_or(StepFailure::Damaged)
+        let buffer_range =
+            to_index(range.start - self.buffer_offset)..to_index(range.end - self.buffer_offset);
+        self.buffer.get(buffer_range).ok_or(StepFailure::Damaged)
     }
 }
 

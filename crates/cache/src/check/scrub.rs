@@ -10,7 +10,7 @@ use crate::read::ReadSide;
 /// A stop signal for the scrubber thread, which also interrupts the thread's sleep.
 #[derive(Debug, Default)]
 pub(crate) struct ScrubControl {
-    stopped: Mutex<bool>,
+    is_stopped: Mutex<bool>,
     changed: Condvar,
 }
 
@@ -19,45 +19,45 @@ const SCAN_DELAY: Duration = Duration::from_mins(1);
 
 impl ScrubControl {
     pub(crate) fn stop(&self) {
-        *self.stopped.lock() = true;
+        *self.is_stopped.lock() = true;
         self.changed.notify_all();
     }
 
-    /// Sleeps for `length` or until stopped. Returns `false` if the scrubber must stop.
-    fn sleep(&self, length: Duration) -> bool {
-        let mut stopped = self.stopped.lock();
-        if !*stopped && !length.is_zero() {
-            self.changed.wait_for(&mut stopped, length);
+    /// Sleeps for `duration` or until stopped. Returns `false` if the scrubber must stop.
+    fn sleep(&self, duration: Duration) -> bool {
+        let mut is_stopped = self.is_stopped.lock();
+        if !*is_stopped && !duration.is_zero() {
+            self.changed.wait_for(&mut is_stopped, duration);
         }
-        !*stopped
+        !*is_stopped
     }
 }
 
 /// Repeatedly verifies the checksums of all objects, at `rate` bytes per second. Returns after [`ScrubControl::stop`], or immediately if
 /// `rate` is zero.
-pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &ScrubControl, rate: u64) {
+pub(crate) fn run(reads: &Arc<ReadSide>, control: &ScrubControl, rate: u64) {
     if rate == 0 {
         return;
     }
-    while scrub.sleep(SCAN_DELAY) {
-        let mut walk = ObjectIter::new(reads.clone(), 0);
+    while control.sleep(SCAN_DELAY) {
+        let mut objects = ObjectIter::new(reads.clone(), 0);
         let started = Instant::now();
-        let mut done = 0u64;
-        while let Some(object) = walk.next_pinned_blocking() {
+        let mut verified_bytes = 0u64;
+        while let Some(object) = objects.next_pinned_blocking() {
             let Ok(object) = object else { continue };
             // This callback runs for each verified piece of the body, so the rate limit and a stop request take effect within a large
             // object. `verify_blocking` itself counts, logs and drops damaged objects.
-            let mut keep_on = true;
-            let mut watched = |bytes: u64| {
-                done += bytes;
+            let mut should_continue = true;
+            let mut on_progress = |bytes: u64| {
+                verified_bytes += bytes;
                 reads.catalog.counters.scrubbed_bytes.add(bytes);
-                let due = Duration::from_secs_f64(done as f64 / rate as f64);
-                keep_on = scrub.sleep(due.saturating_sub(started.elapsed()));
+                let target_elapsed = Duration::from_secs_f64(verified_bytes as f64 / rate as f64);
+                should_continue = control.sleep(target_elapsed.saturating_sub(started.elapsed()));
                 // Stop verifying this object if a writer needs its disk space, which cannot be reused while the scrubber reads it.
-                keep_on && !object.is_revoked() && !reads.catalog.is_short_of_space()
+                should_continue && !object.is_revoked() && !reads.catalog.is_short_of_space()
             };
-            drop(object.verify_blocking(&mut watched));
-            if !keep_on {
+            drop(object.verify_blocking(&mut on_progress));
+            if !should_continue {
                 return;
             }
         }

@@ -10,11 +10,11 @@ use crate::device::file::{CacheFile, Device};
 /// A wrapper around a device that fails or blocks I/O in the byte ranges chosen by a test.
 pub(crate) struct FaultyDevice {
     inner: Arc<dyn Device>,
-    refused: Mutex<Range<u64>>,
-    unreadable: Mutex<Range<u64>>,
+    unwritable_range: Mutex<Range<u64>>,
+    unreadable_range: Mutex<Range<u64>>,
     /// The range in which writes wait, and whether a write is waiting now.
-    held: Mutex<(Range<u64>, bool)>,
-    released: Condvar,
+    blocked_writes: Mutex<(Range<u64>, bool)>,
+    unblocked: Condvar,
 }
 
 impl FaultyDevice {
@@ -22,31 +22,31 @@ impl FaultyDevice {
     pub(crate) fn new(inner: Arc<dyn Device>) -> Arc<Self> {
         Arc::new(Self {
             inner,
-            refused: Mutex::default(),
-            unreadable: Mutex::default(),
-            held: Mutex::default(),
-            released: Condvar::new(),
+            unwritable_range: Mutex::default(),
+            unreadable_range: Mutex::default(),
+            blocked_writes: Mutex::default(),
+            unblocked: Condvar::new(),
         })
     }
 
     /// Fails writes that begin in this range, and no others.
     pub(crate) fn fail_writes(&self, range: Range<u64>) {
-        *self.refused.lock() = range;
+        *self.unwritable_range.lock() = range;
     }
 
     /// Fails reads that touch this range, and no others.
     pub(crate) fn fail_reads(&self, range: Range<u64>) {
-        *self.unreadable.lock() = range;
+        *self.unreadable_range.lock() = range;
     }
 
     /// Blocks writes that begin in `range`. Replaces the previous range, and resumes any blocked writes outside the new range.
     pub(crate) fn block_writes(&self, range: Range<u64>) {
-        *self.held.lock() = (range, false);
-        self.released.notify_all();
+        *self.blocked_writes.lock() = (range, false);
+        self.unblocked.notify_all();
     }
 
     pub(crate) fn has_blocked_write(&self) -> bool {
-        self.held.lock().1
+        self.blocked_writes.lock().1
     }
 }
 
@@ -56,23 +56,23 @@ impl Device for FaultyDevice {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let unreadable = self.unreadable.lock().clone();
-        if offset < unreadable.end && unreadable.start < offset + buffer.len() as u64 {
+        let unreadable_range = self.unreadable_range.lock().clone();
+        if offset < unreadable_range.end && unreadable_range.start < offset + buffer.len() as u64 {
             return Err(io::Error::other("refused by the test"));
         }
         self.inner.read_at(buffer, offset)
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
-        if self.refused.lock().contains(&offset) {
+        if self.unwritable_range.lock().contains(&offset) {
             return Err(io::Error::other("refused by the test"));
         }
-        let mut held = self.held.lock();
-        while held.0.contains(&offset) {
-            held.1 = true;
-            self.released.wait(&mut held);
+        let mut blocked_writes = self.blocked_writes.lock();
+        while blocked_writes.0.contains(&offset) {
+            blocked_writes.1 = true;
+            self.unblocked.wait(&mut blocked_writes);
         }
-        drop(held);
+        drop(blocked_writes);
         self.inner.write_at(buffer, offset)
     }
 

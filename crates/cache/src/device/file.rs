@@ -86,11 +86,11 @@ pub(crate) struct CacheFile {
     mapping: Option<Arc<Mapping>>,
     /// Tracks which cached pages have passed their checksums. `None` if the file is not memory-mapped, or if page eviction cannot be
     /// detected on this system.
-    verified: Option<VerifiedPages>,
+    verified_pages: Option<VerifiedPages>,
     size: u64,
     /// Whether `sendfile` is safe on this file, meaning that overwriting the file does not change bytes already queued on a socket. Tested
     /// by `io/probe.rs`.
-    sends_by_reference: AtomicBool,
+    is_sendfile_safe: AtomicBool,
     read_now: ReadNow,
     pub(crate) watch: DiskWatch,
 }
@@ -100,7 +100,7 @@ pub(crate) struct CacheFile {
 pub(crate) struct OpenedFile {
     pub(crate) file: CacheFile,
     /// Whether the file did not exist, or was empty.
-    pub(crate) fresh: bool,
+    pub(crate) is_new: bool,
 }
 
 impl CacheFile {
@@ -110,35 +110,36 @@ impl CacheFile {
         size: u64,
         access: FileAccess,
     ) -> Result<OpenedFile, CacheError> {
-        let failed = |what: &'static str| {
+        let io_error = |what: &'static str| {
             let path = path.to_path_buf();
             move |source: io::Error| CacheError::Io { what, path, source }
         };
         let mut options = file::private_options();
         options.read(true).write(true);
-        let (buffered, created) = match options.open(path) {
+        let (buffered, was_created) = match options.open(path) {
             Ok(file) => (file, false),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let file = options
                     .create(true)
                     .truncate(false)
                     .open(path)
-                    .map_err(failed("creating the cache file"))?;
+                    .map_err(io_error("creating the cache file"))?;
                 (file, true)
             }
-            Err(error) => return Err(failed("opening the cache file")(error)),
+            Err(error) => return Err(io_error("opening the cache file")(error)),
         };
         lock(path, || file::try_lock(&buffered))?;
-        let (len, block_device) = length(&buffered).map_err(failed("measuring the cache file"))?;
-        let fresh = len == 0;
-        if fresh && size == 0 {
+        let (len, is_block_device) =
+            length(&buffered).map_err(io_error("measuring the cache file"))?;
+        let is_new = len == 0;
+        if is_new && size == 0 {
             return Err(CacheError::Foreign { path: path.to_path_buf() });
         }
-        if fresh && !block_device {
-            preallocate(&buffered, path, size, created)?;
+        if is_new && !is_block_device {
+            preallocate(&buffered, path, size, was_created)?;
         }
-        let len = if fresh && !block_device { size } else { len };
-        if len < size && block_device {
+        let len = if is_new && !is_block_device { size } else { len };
+        if len < size && is_block_device {
             let reason = format!("the device has only {len} bytes");
             return Err(CacheError::Geometry { what: "cache size", value: size, reason });
         }
@@ -147,17 +148,17 @@ impl CacheFile {
             // Disable the kernel's read-ahead. The cache requests exactly the ranges that it needs, so read-ahead would only waste memory.
             page_cache::stop_read_ahead(&buffered);
         }
-        Ok(OpenedFile { file: Self::new(buffered, direct, len), fresh })
+        Ok(OpenedFile { file: Self::new(buffered, direct, len), is_new })
     }
 
     /// Opens an existing file and locks it against writers. Without write permission, all reads go through the page cache.
     pub(crate) fn open_for_reading(path: &Path) -> Result<Self, CacheError> {
-        let failed = |what| {
+        let io_error = |what| {
             move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source }
         };
-        let buffered = File::open(path).map_err(failed("opening the cache file"))?;
+        let buffered = File::open(path).map_err(io_error("opening the cache file"))?;
         lock(path, || file::try_lock_for_reading(&buffered))?;
-        let (len, _) = length(&buffered).map_err(failed("measuring the cache file"))?;
+        let (len, _) = length(&buffered).map_err(io_error("measuring the cache file"))?;
         page_cache::stop_read_ahead(&buffered);
         Ok(Self::new(buffered, page_cache::open_direct(path), len))
     }
@@ -168,9 +169,9 @@ impl CacheFile {
             direct,
             read_handles: ReadHandles::default(),
             mapping: None,
-            verified: None,
+            verified_pages: None,
             size,
-            sends_by_reference: AtomicBool::new(false),
+            is_sendfile_safe: AtomicBool::new(false),
             read_now: ReadNow::default(),
             watch: DiskWatch::default(),
         }
@@ -185,13 +186,13 @@ impl CacheFile {
     /// Enlarges the file and allocates its blocks. For a block device, only checks that it has `size` bytes. After an
     /// error, the file is unchanged. Call it before [`Self::map`].
     pub(crate) fn grow(&mut self, path: &Path, size: u64) -> Result<(), CacheError> {
-        let failed = |source| CacheError::Io {
+        let io_error = |source| CacheError::Io {
             what: "enlarging the cache file",
             path: path.to_path_buf(),
             source,
         };
-        let (len, block_device) = length(&self.buffered).map_err(failed)?;
-        if len < size && block_device {
+        let (len, is_block_device) = length(&self.buffered).map_err(io_error)?;
+        if len < size && is_block_device {
             let reason = format!("the device has only {len} bytes");
             return Err(CacheError::Geometry { what: "cache size", value: size, reason });
         }
@@ -217,7 +218,7 @@ impl CacheFile {
 
     /// Issues a zero-length write to detect a frozen file system. The write changes nothing, but blocks while the file system is frozen.
     pub(crate) fn probe_frozen_fs(&self) {
-        let _watched = self.watch.begin();
+        let _watch_guard = self.watch.begin();
         // Ignore the result: the probe only tests for blocking, and real writes will report any error.
         drop(self.buffered.write_at(&[], 0));
     }
@@ -227,7 +228,7 @@ impl CacheFile {
         let len = usize::try_from(self.size).map_err(io::Error::other)?;
         let mapping = Arc::new(Mapping::new(&self.buffered, len)?);
         match VerifiedPages::new(&self.buffered, mapping.clone()) {
-            Ok(verified) => self.verified = Some(verified),
+            Ok(pages) => self.verified_pages = Some(pages),
             Err(_) if !page_map::IS_EXPECTED => {}
             Err(error) => tracing::warn!(
                 %error,
@@ -292,12 +293,12 @@ impl CacheFile {
 
     /// Whether this file tracks which cached pages have passed their checksums. If not, [`Self::is_verified`] always returns `false`.
     pub(crate) fn tracks_pages(&self) -> bool {
-        self.verified.is_some()
+        self.verified_pages.is_some()
     }
 
     /// Whether `range` has passed [`Self::verify`] and its pages have stayed in the page cache since.
     pub(crate) fn is_verified(&self, range: FileRange) -> bool {
-        self.verified.as_ref().is_some_and(|verified| verified.contains(&offsets(range)))
+        self.verified_pages.as_ref().is_some_and(|pages| pages.contains(&offsets(range)))
     }
 
     /// Runs `check`, which should read `range` and compare its checksums. Marks `range` as verified if `check` succeeds. Blocks.
@@ -306,9 +307,9 @@ impl CacheFile {
         range: FileRange,
         check: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        let _watched = self.watch.begin();
-        match &self.verified {
-            Some(verified) => verified.verify(&self.buffered, &offsets(range), check),
+        let _watch_guard = self.watch.begin();
+        match &self.verified_pages {
+            Some(pages) => pages.verify(&self.buffered, &offsets(range), check),
             None => check(),
         }
     }
@@ -316,8 +317,8 @@ impl CacheFile {
     /// Tells the kernel to treat the pages of `range` as not yet accessed. The kernel considers a page hot after two accesses. Verifying an
     /// object and then sending it would count as two, so an object that is requested only once could displace hot objects.
     pub(crate) fn clear_accessed(&self, range: FileRange) {
-        if let Some(verified) = &self.verified {
-            verified.clear_accessed(&offsets(range));
+        if let Some(pages) = &self.verified_pages {
+            pages.clear_accessed(&offsets(range));
         }
     }
 
@@ -326,38 +327,40 @@ impl CacheFile {
         page_cache::will_need(&self.buffered, offset, len);
     }
 
-    /// Loads `wanted` into the page cache by reading the enclosing 2 MiB at `start` as one folio (a large page). Blocks. Returns `true` on
+    /// Loads `range` into the page cache by reading the enclosing 2 MiB at `folio_offset` as one folio (a large page). Blocks. Returns `true` on
     /// success.
     ///
     /// A later write to any byte of the folio evicts the whole folio from the page cache.
-    pub(crate) fn read_folio(&self, start: u64, wanted: FileRange) -> bool {
-        let (Some(verified), Some(direct)) = (&self.verified, &self.direct) else { return false };
+    pub(crate) fn read_folio(&self, folio_offset: u64, range: FileRange) -> bool {
+        let (Some(pages), Some(direct)) = (&self.verified_pages, &self.direct) else {
+            return false;
+        };
         if table_span() as u64 != FOLIO_BYTES {
             return false;
         }
-        let _watched = self.watch.begin();
-        let folio = offsets(FileRange { offset: start, len: FOLIO_BYTES });
-        verified.with_checks_blocked(&self.buffered, &folio, || {
+        let _watch_guard = self.watch.begin();
+        let folio = offsets(FileRange { offset: folio_offset, len: FOLIO_BYTES });
+        pages.with_checks_blocked(&self.buffered, &folio, || {
             // Skip the read if another reader has already loaded the range.
-            self.is_resident(wanted)
+            self.is_resident(range)
                 // The kernel flags a newly loaded folio, so that the first read of it triggers read-ahead of the next folio. Avoid that
                 // read-ahead by reading just the first byte, through a different descriptor from the one that loaded the folio.
-                || Mapping::read_folio(direct, start).is_ok()
-                    && self.buffered.read_exact_at(&mut [0], start).is_ok()
-                    && self.is_resident(wanted)
+                || Mapping::read_folio(direct, folio_offset).is_ok()
+                    && self.buffered.read_exact_at(&mut [0], folio_offset).is_ok()
+                    && self.is_resident(range)
         })
     }
 
     /// Enables or disables [`Self::sendfile`]. It is disabled until the startup test in `io/probe.rs` has shown that it is safe.
-    pub(crate) fn allow_sendfile(&self, safe: bool) {
-        self.sends_by_reference.store(safe, Ordering::Relaxed);
+    pub(crate) fn allow_sendfile(&self, is_safe: bool) {
+        self.is_sendfile_safe.store(is_safe, Ordering::Relaxed);
     }
 
     /// Sends `range` of the file to `socket` with `sendfile`; may send less. Does not wait for a non-blocking socket.
     ///
     /// Fails with `Unsupported` on systems where overwriting `range` later could change bytes that are still queued on the socket.
     pub(crate) fn sendfile(&self, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
-        if !self.sends_by_reference.load(Ordering::Relaxed) {
+        if !self.is_sendfile_safe.load(Ordering::Relaxed) {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
                 "sendfile is not safe on this cache file: send the bytes from the mapping, or copy them",
@@ -383,8 +386,8 @@ impl CacheFile {
 
 /// A range of the file as offsets in its mapping.
 fn offsets(range: FileRange) -> Range<usize> {
-    let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
-    offset(range.offset)..offset(range.offset.saturating_add(range.len))
+    let to_usize = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
+    to_usize(range.offset)..to_usize(range.offset.saturating_add(range.len))
 }
 
 impl Device for CacheFile {
@@ -393,7 +396,7 @@ impl Device for CacheFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let _watched = self.watch.begin();
+        let _watch_guard = self.watch.begin();
         self.read_handles.with(&self.buffered, |file| file.read_exact_at(buffer, offset))
     }
 
@@ -402,45 +405,45 @@ impl Device for CacheFile {
     }
 
     fn read_direct(&self, mut buffers: &mut [IoSliceMut<'_>], mut offset: u64) -> io::Result<()> {
-        let _watched = self.watch.begin();
+        let _watch_guard = self.watch.begin();
         let file = self.direct.as_ref().unwrap_or(&self.buffered);
         while !buffers.is_empty() {
-            let read = self
+            let read_len = self
                 .read_handles
                 .with(file, |file| file::read_vectored_at(file, buffers, offset))?;
-            if read == 0 {
+            if read_len == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            IoSliceMut::advance_slices(&mut buffers, read);
-            offset += read as u64;
+            IoSliceMut::advance_slices(&mut buffers, read_len);
+            offset += read_len as u64;
         }
         Ok(())
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
-        let _watched = self.watch.begin();
+        let _watch_guard = self.watch.begin();
         self.direct.as_ref().unwrap_or(&self.buffered).write_all_at(buffer, offset)
     }
 
     fn write_vectored_at(&self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        let _watched = self.watch.begin();
+        let _watch_guard = self.watch.begin();
         let file = self.direct.as_ref().unwrap_or(&self.buffered);
-        let total: usize = buffers.iter().map(|buffer| buffer.len()).sum();
+        let total_len: usize = buffers.iter().map(|buffer| buffer.len()).sum();
         let written = file::write_vectored_at(file, buffers, offset)?;
-        if written == total {
+        if written == total_len {
             return Ok(());
         }
         // The write was short, which is rare. Rewriting all buffers one by one is simpler than resuming in the middle.
-        let mut at = offset;
+        let mut position = offset;
         for buffer in buffers {
-            file.write_all_at(buffer, at)?;
-            at += buffer.len() as u64;
+            file.write_all_at(buffer, position)?;
+            position += buffer.len() as u64;
         }
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
-        let _watched = self.watch.begin();
+        let _watch_guard = self.watch.begin();
         // std calls `F_FULLFSYNC` on macOS and `FlushFileBuffers` on Windows, which empty the cache of the drive too.
         self.direct.as_ref().unwrap_or(&self.buffered).sync_data()
     }
@@ -474,13 +477,13 @@ fn lock(path: &Path, try_lock: impl Fn() -> Result<(), TryLockError>) -> Result<
 
 /// The length of a block device; `None` for anything else.
 pub(crate) fn block_device_len(path: &Path) -> Option<u64> {
-    let (len, block_device) = length(&File::open(path).ok()?).ok()?;
-    block_device.then_some(len)
+    let (len, is_block_device) = length(&File::open(path).ok()?).ok()?;
+    is_block_device.then_some(len)
 }
 
-fn preallocate(file: &File, path: &Path, size: u64, created: bool) -> Result<(), CacheError> {
+fn preallocate(file: &File, path: &Path, size: u64, was_created: bool) -> Result<(), CacheError> {
     let Err(source) = allocate(file, 0, size) else { return Ok(()) };
-    if created {
+    if was_created {
         // Deleting the file is safe, because it was just created and nothing uses it yet.
         drop(std::fs::remove_file(path));
     } else {

@@ -20,24 +20,24 @@ pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
     Ok(round_down_to_step((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
 }
 
-/// Caps the desired size `share`, in bytes, at the size to which the existing file can grow. Logs a warning if the cap applies.
-pub(crate) fn clamp_to_max_size(share: u64, layout: &FileLayout, path: &Path) -> u64 {
+/// Caps the desired size `desired_size`, in bytes, at the size to which the existing file can grow. Logs a warning if the cap applies.
+pub(crate) fn clamp_to_max_size(desired_size: u64, layout: &FileLayout, path: &Path) -> u64 {
     let limit = round_down_to_step(layout.max_size());
-    if share > limit {
-        let reason = too_large_message(path, share, limit);
+    if desired_size > limit {
+        let reason = too_large_message(path, desired_size, limit);
         tracing::warn!("the cache stays below its share of the free space: {reason}");
     }
-    share.min(limit)
+    desired_size.min(limit)
 }
 
 /// Builds the error message for a requested `size` above `limit`, the size to which the file at `path` can grow.
 pub(crate) fn too_large_message(path: &Path, size: u64, limit: u64) -> String {
     let limit_mib = limit >> 20;
     let path = path.display();
-    let rest = (size - (limit_mib << 20)).div_ceil(1 << 30);
+    let remaining_gib = (size - (limit_mib << 20)).div_ceil(1 << 30);
     format!(
         "this file can grow to at most {limit_mib}MiB. To keep its objects, put the rest into a second file: \
-         --cache {path}={limit_mib}MiB --cache {path}.2={rest}GiB"
+         --cache {path}={limit_mib}MiB --cache {path}.2={remaining_gib}GiB"
     )
 }
 
@@ -47,15 +47,15 @@ fn round_down_to_step(bytes: u64) -> u64 {
 }
 
 fn space_available_to(path: &Path) -> io::Result<u64> {
-    let (place, allocated) = match std::fs::metadata(path) {
-        Ok(file) => (path, allocated_bytes(&file)),
+    let (existing_path, allocated) = match std::fs::metadata(path) {
+        Ok(metadata) => (path, allocated_bytes(&metadata)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
             (folder.unwrap_or(Path::new(".")), 0)
         }
         Err(error) => return Err(error),
     };
-    Ok(free_bytes(place)?.saturating_add(allocated))
+    Ok(free_bytes(existing_path)?.saturating_add(allocated))
 }
 
 #[cfg(test)]

@@ -64,14 +64,14 @@ struct VerifiedBits {
 impl VerifiedPages {
     /// Creates a tracker for a memory-mapped file, with no bytes verified yet. Fails if `/proc/self/pagemap` is unavailable or does not
     /// work.
-    pub(crate) fn new(file: &File, shared: Arc<Mapping>) -> io::Result<Self> {
+    pub(crate) fn new(file: &File, reader_mapping: Arc<Mapping>) -> io::Result<Self> {
         let page_map = PageMap::open()?;
-        let witness = Mapping::without_read_ahead(file, shared.len())?;
+        let witness = Mapping::without_read_ahead(file, reader_mapping.len())?;
         let span = table_span();
         let pages = Self {
             skew: witness.address() % span,
             witness,
-            shared,
+            shared: reader_mapping,
             page_map,
             writers: OtherWriters::watch(file),
             span,
@@ -79,11 +79,11 @@ impl VerifiedPages {
             order: Mutex::default(),
             max_tables: 2 * memory_bytes() / span,
         };
-        let before = pages.are_pages_mapped(&(0..1));
+        let was_mapped = pages.are_pages_mapped(&(0..1));
         pages.witness.populate(0, 1);
-        let works = !before && pages.are_pages_mapped(&(0..1));
+        let page_map_works = !was_mapped && pages.are_pages_mapped(&(0..1));
         pages.release(file, 0);
-        if works { Ok(pages) } else { Err(io::ErrorKind::Unsupported.into()) }
+        if page_map_works { Ok(pages) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
 
     /// Whether `range` has passed [`Self::verify`] and its pages have stayed in the page cache since. Does not wait for the disk.
@@ -102,22 +102,22 @@ impl VerifiedPages {
         check: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
         self.with_tables(file, range, |tables| {
-            for (number, table) in tables {
-                self.clear_dropped(*number, table);
+            for (table_number, table) in tables {
+                self.clear_dropped(*table_number, table);
             }
             // Map the pages before running the check. A page that is evicted during the check is then left unmapped, and does not count as
             // verified.
             self.witness.populate(range.start, range.len());
-            let checked = check();
-            for (number, table) in tables {
-                for (word, bits) in self.word_masks(*number, range) {
-                    match checked {
-                        Ok(()) => table.words[word].fetch_or(bits, Ordering::AcqRel),
-                        Err(_) => table.words[word].fetch_and(!bits, Ordering::AcqRel),
+            let result = check();
+            for (table_number, table) in tables {
+                for (word, mask) in self.word_masks(*table_number, range) {
+                    match result {
+                        Ok(()) => table.words[word].fetch_or(mask, Ordering::AcqRel),
+                        Err(_) => table.words[word].fetch_and(!mask, Ordering::AcqRel),
                     };
                 }
             }
-            checked
+            result
         })
     }
 
@@ -140,9 +140,11 @@ impl VerifiedPages {
         range: &Range<usize>,
         work: impl FnOnce(&[(usize, Arc<VerifiedBits>)]) -> T,
     ) -> T {
-        let tables: Vec<_> =
-            self.table_numbers(range).map(|number| (number, self.table(file, number))).collect();
-        let _checking: Vec<_> = tables.iter().map(|(_, table)| table.checking.lock()).collect();
+        let tables: Vec<_> = self
+            .table_numbers(range)
+            .map(|table_number| (table_number, self.table(file, table_number)))
+            .collect();
+        let _guards: Vec<_> = tables.iter().map(|(_, table)| table.checking.lock()).collect();
         work(&tables)
     }
 
@@ -154,46 +156,46 @@ impl VerifiedPages {
     fn are_pages_mapped(&self, range: &Range<usize>) -> bool {
         self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)).unwrap_or_else(
             || {
-                let mut all = true;
-                self.scan(range, |_, present| all &= present) && all
+                let mut all_present = true;
+                self.scan(range, |_, present| all_present &= present) && all_present
             },
         )
     }
 
     fn are_bits_set(&self, range: &Range<usize>) -> bool {
-        let writers = self.writers.count();
+        let writer_count = self.writers.count();
         let tables = self.tables.read();
-        self.table_numbers(range).all(|number| {
-            tables.get(&number).is_some_and(|table| {
-                let is_set = |(word, bits): (usize, u64)| {
-                    table.words[word].load(Ordering::Acquire) & bits == bits
+        self.table_numbers(range).all(|table_number| {
+            tables.get(&table_number).is_some_and(|table| {
+                let is_set = |(word, mask): (usize, u64)| {
+                    table.words[word].load(Ordering::Acquire) & mask == mask
                 };
-                table.writers.load(Ordering::Acquire) == writers
-                    && self.word_masks(number, range).all(is_set)
+                table.writers.load(Ordering::Acquire) == writer_count
+                    && self.word_masks(table_number, range).all(is_set)
             })
         })
     }
 
-    /// Marks pages of page table `number` as unverified if the kernel has unmapped them. Marks all its pages as unverified if the scan
+    /// Marks pages of page table `table_number` as unverified if the kernel has unmapped them. Marks all its pages as unverified if the scan
     /// fails or another process may have written to the file.
-    fn clear_dropped(&self, number: usize, table: &VerifiedBits) {
+    fn clear_dropped(&self, table_number: usize, table: &VerifiedBits) {
         let clear = |words: &[AtomicU64]| {
             for word in words {
                 word.store(0, Ordering::Release);
             }
         };
-        let writers = self.writers.count();
-        let covered = self.table_range(number);
-        let is_scanned = self.is_known_mapped(&covered)
-            || self.scan(&covered, |address, present| {
+        let writer_count = self.writers.count();
+        let file_range = self.table_range(table_number);
+        let is_scanned = self.is_known_mapped(&file_range)
+            || self.scan(&file_range, |address, present| {
                 if !present {
-                    let first = address % self.span / BYTES_PER_WORD;
-                    clear(&table.words[first..first + page_bytes() / BYTES_PER_WORD]);
+                    let first_word = address % self.span / BYTES_PER_WORD;
+                    clear(&table.words[first_word..first_word + page_bytes() / BYTES_PER_WORD]);
                 }
             });
-        if !is_scanned || table.writers.load(Ordering::Acquire) != writers {
+        if !is_scanned || table.writers.load(Ordering::Acquire) != writer_count {
             clear(&table.words);
-            table.writers.store(writers, Ordering::Release);
+            table.writers.store(writer_count, Ordering::Release);
         }
     }
 
@@ -203,49 +205,49 @@ impl VerifiedPages {
     }
 
     /// Calls `found(address, is_mapped)` for each page in the file range `range`. Returns `false` if the scan failed.
-    fn scan(&self, range: &Range<usize>, found: impl FnMut(usize, bool)) -> bool {
-        self.witness.get(range).is_some_and(|mapped| self.page_map.scan(mapped, found).is_ok())
+    fn scan(&self, range: &Range<usize>, visit: impl FnMut(usize, bool)) -> bool {
+        self.witness.get(range).is_some_and(|mapped| self.page_map.scan(mapped, visit).is_ok())
     }
 
-    /// Returns the bitmap for page table `number`, creating the bitmap if necessary.
-    fn table(&self, file: &File, number: usize) -> Arc<VerifiedBits> {
-        if let Some(table) = self.tables.read().get(&number) {
+    /// Returns the bitmap for page table `table_number`, creating the bitmap if necessary.
+    fn table(&self, file: &File, table_number: usize) -> Arc<VerifiedBits> {
+        if let Some(table) = self.tables.read().get(&table_number) {
             return table.clone();
         }
         for _ in 0..SWEEPS_PER_NEW_TABLE {
             self.sweep(file);
         }
-        let new = || {
-            self.order.lock().push_back(number);
+        let new_table = || {
+            self.order.lock().push_back(table_number);
             let words = (0..self.span / BYTES_PER_WORD).map(|_| AtomicU64::new(0)).collect();
-            let writers = AtomicU64::new(self.writers.count());
-            Arc::new(VerifiedBits { words, writers, checking: Mutex::default() })
+            let writer_count = AtomicU64::new(self.writers.count());
+            Arc::new(VerifiedBits { words, writers: writer_count, checking: Mutex::default() })
         };
-        self.tables.write().entry(number).or_insert_with(new).clone()
+        self.tables.write().entry(table_number).or_insert_with(new_table).clone()
     }
 
     /// Tries to free the next tracked page table, because the kernel keeps even empty page tables until the file is unmapped. The table is
     /// freed if it is empty, or if too many tables are tracked. A table that is in use is skipped.
     fn sweep(&self, file: &File) {
-        let Some(number) = self.order.lock().pop_front() else { return };
-        let mut has_pages = self.is_known_mapped(&self.table_range(number));
+        let Some(table_number) = self.order.lock().pop_front() else { return };
+        let mut has_pages = self.is_known_mapped(&self.table_range(table_number));
         if !has_pages {
-            self.scan(&self.table_range(number), |_, present| has_pages |= present);
+            self.scan(&self.table_range(table_number), |_, present| has_pages |= present);
         }
         let mut tables = self.tables.write();
-        let is_in_use = tables.get(&number).is_some_and(|table| Arc::strong_count(table) > 1);
+        let is_in_use = tables.get(&table_number).is_some_and(|table| Arc::strong_count(table) > 1);
         if is_in_use || (has_pages && tables.len() < self.max_tables) {
-            self.order.lock().push_back(number);
+            self.order.lock().push_back(table_number);
             return;
         }
-        tables.remove(&number);
+        tables.remove(&table_number);
         drop(tables);
-        self.release(file, number);
+        self.release(file, table_number);
     }
 
-    fn release(&self, file: &File, number: usize) {
+    fn release(&self, file: &File, table_number: usize) {
         for mapping in [&self.witness, &*self.shared] {
-            if let Err(error) = mapping.release_tables(file, &self.table_range(number)) {
+            if let Err(error) = mapping.release_tables(file, &self.table_range(table_number)) {
                 tracing::debug!(%error, "page tables could not be released");
             }
         }
@@ -256,24 +258,26 @@ impl VerifiedPages {
         (range.start + self.skew) / self.span..(range.end + self.skew).div_ceil(self.span)
     }
 
-    /// Returns the file range that page table `number` maps.
-    fn table_range(&self, number: usize) -> Range<usize> {
-        let end = (number + 1) * self.span - self.skew;
-        (number * self.span).saturating_sub(self.skew)..end.min(self.witness.len())
+    /// Returns the file range that page table `table_number` maps.
+    fn table_range(&self, table_number: usize) -> Range<usize> {
+        let end = (table_number + 1) * self.span - self.skew;
+        (table_number * self.span).saturating_sub(self.skew)..end.min(self.witness.len())
     }
 
-    /// Yields `(word index, bit mask)` for the bits that cover `range` in the bitmap of page table `number`.
+    /// Yields `(word index, bit mask)` for the bits that cover `range` in the bitmap of page table `table_number`.
     fn word_masks(
         &self,
-        number: usize,
+        table_number: usize,
         range: &Range<usize>,
     ) -> impl Iterator<Item = (usize, u64)> {
-        let within = |at: usize| (at + self.skew).saturating_sub(number * self.span).min(self.span);
-        let first = within(range.start) / BYTES_PER_BIT;
-        let end = within(range.end).div_ceil(BYTES_PER_BIT);
-        (first / 64..end.div_ceil(64)).map(move |word| {
-            let low = first.saturating_sub(word * 64);
-            let high = (end - word * 64).min(64);
+        let offset_in_table = |offset: usize| {
+            (offset + self.skew).saturating_sub(table_number * self.span).min(self.span)
+        };
+        let first_bit = offset_in_table(range.start) / BYTES_PER_BIT;
+        let end_bit = offset_in_table(range.end).div_ceil(BYTES_PER_BIT);
+        (first_bit / 64..end_bit.div_ceil(64)).map(move |word| {
+            let low = first_bit.saturating_sub(word * 64);
+            let high = (end_bit - word * 64).min(64);
             (word, (u64::MAX << low) & (u64::MAX >> (64 - high)))
         })
     }

@@ -24,15 +24,15 @@ const MAX_CLOCK_STEP: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 struct RunningClock {
     last_read: Option<Instant>,
-    time: Duration,
+    elapsed: Duration,
 }
 
 impl RunningClock {
     fn read(&mut self) -> Duration {
         let now = Instant::now();
         let step = self.last_read.replace(now).map(|last| now.duration_since(last));
-        self.time += step.unwrap_or_default().min(MAX_CLOCK_STEP);
-        self.time
+        self.elapsed += step.unwrap_or_default().min(MAX_CLOCK_STEP);
+        self.elapsed
     }
 }
 
@@ -47,23 +47,23 @@ pub struct DiskWatch(Arc<Mutex<Unfinished>>);
 #[derive(Debug, Default)]
 struct Unfinished {
     /// The start time of each pending operation, by sequence number. Bounded by the number of I/O threads and the `io_uring` queue depth.
-    began: BTreeMap<u64, Duration>,
-    next: u64,
+    start_times: BTreeMap<u64, Duration>,
+    next_id: u64,
     clock: RunningClock,
     /// The per-disk watches that this watch aggregates. Empty for the watch of a single disk.
-    parts: Vec<DiskWatch>,
+    disk_watches: Vec<DiskWatch>,
 }
 
 /// A guard that counts an operation of the disk as unfinished until it is dropped.
 #[derive(Debug)]
 pub(crate) struct WatchedOperation {
     watch: DiskWatch,
-    number: u64,
+    id: u64,
 }
 
 impl Drop for WatchedOperation {
     fn drop(&mut self) {
-        self.watch.0.lock().began.remove(&self.number);
+        self.watch.0.lock().start_times.remove(&self.id);
     }
 }
 
@@ -74,34 +74,34 @@ pub struct DiskWait(Option<(RunningClock, Pin<Box<Sleep>>)>);
 
 impl DiskWatch {
     pub(crate) fn begin(&self) -> WatchedOperation {
-        let mut unfinished = self.0.lock();
-        let number = unfinished.next;
-        unfinished.next += 1;
-        let now = unfinished.clock.read();
-        unfinished.began.insert(number, now);
-        WatchedOperation { watch: self.clone(), number }
+        let mut state = self.0.lock();
+        let id = state.next_id;
+        state.next_id += 1;
+        let now = state.clock.read();
+        state.start_times.insert(id, now);
+        WatchedOperation { watch: self.clone(), id }
     }
 
     /// The age of the oldest unfinished operation.
     pub(crate) fn oldest_age(&self) -> Option<Duration> {
-        let mut unfinished = self.0.lock();
-        let Some((_, &began)) = unfinished.began.first_key_value() else {
-            return unfinished.parts.iter().filter_map(Self::oldest_age).max();
+        let mut state = self.0.lock();
+        let Some((_, &start_time)) = state.start_times.first_key_value() else {
+            return state.disk_watches.iter().filter_map(Self::oldest_age).max();
         };
-        Some(unfinished.clock.read().saturating_sub(began))
+        Some(state.clock.read().saturating_sub(start_time))
     }
 
-    /// Makes this watch aggregate the per-disk watches in `parts`. This watch must not track operations itself.
-    pub(crate) fn aggregate(&self, parts: Vec<Self>) {
-        self.0.lock().parts = parts;
+    /// Makes this watch aggregate the per-disk watches in `disk_watches`. This watch must not track operations itself.
+    pub(crate) fn aggregate(&self, disk_watches: Vec<Self>) {
+        self.0.lock().disk_watches = disk_watches;
     }
 
     /// Advances the clock that measures pending operations, so that a stall is detected even while no caller waits. Call it four times a
     /// second.
     pub fn tick(&self) {
-        let mut unfinished = self.0.lock();
-        unfinished.clock.read();
-        unfinished.parts.iter().for_each(Self::tick);
+        let mut state = self.0.lock();
+        state.clock.read();
+        state.disk_watches.iter().for_each(Self::tick);
     }
 
     /// Whether an operation has been unfinished for `timeout`.
@@ -138,27 +138,29 @@ impl DiskWatch {
         timeout: Duration,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        let (waited, timer) = wait.0.get_or_insert_with(|| {
-            let clock = RunningClock { last_read: Some(Instant::now()), time: Duration::ZERO };
+        let (wait_clock, timer) = wait.0.get_or_insert_with(|| {
+            let clock = RunningClock { last_read: Some(Instant::now()), elapsed: Duration::ZERO };
             (clock, Box::pin(sleep(MIN_DISK_WAIT)))
         });
         loop {
             ready!(timer.as_mut().poll(cx));
             // Use the timer only for wakeups, and measure the wait in real time. Tests may advance the runtime's clock, but the disk's
             // threads do not follow that clock.
-            let left = time_left(waited.read(), self.oldest_age().unwrap_or_default(), timeout);
-            if left.is_zero() {
+            let remaining =
+                time_left(wait_clock.read(), self.oldest_age().unwrap_or_default(), timeout);
+            if remaining.is_zero() {
                 return Poll::Ready(());
             }
-            timer.set(sleep(left.min(MIN_DISK_WAIT)));
+            timer.set(sleep(remaining.min(MIN_DISK_WAIT)));
         }
     }
 }
 
-/// Computes how much longer a caller should wait for the disk. `waited` is its wait so far, and `oldest` is the age of the oldest pending
+/// Computes how much longer a caller should wait for the disk. `waited` is its wait so far, and `oldest_age` is the age of the oldest pending
 /// operation. Zero means give up.
-fn time_left(waited: Duration, oldest: Duration, timeout: Duration) -> Duration {
-    let until_stalled = timeout.saturating_sub(oldest).max(MIN_DISK_WAIT.saturating_sub(waited));
+fn time_left(waited: Duration, oldest_age: Duration, timeout: Duration) -> Duration {
+    let until_stalled =
+        timeout.saturating_sub(oldest_age).max(MIN_DISK_WAIT.saturating_sub(waited));
     until_stalled.min((timeout * QUEUE_TIMEOUT_FACTOR).saturating_sub(waited))
 }
 

@@ -11,16 +11,16 @@ use crate::sys::residency::tick_ms;
 #[derive(Debug)]
 pub(super) struct OtherWriters {
     /// Kernel notifications that a writer has closed the file. `None` if they are unavailable, in which case no writers are detected.
-    events: Option<CloseEvents>,
-    polled_ms: AtomicU64,
+    close_events: Option<CloseEvents>,
+    last_poll_ms: AtomicU64,
     count: AtomicU64,
 }
 
 impl OtherWriters {
     pub(super) fn watch(file: &File) -> Self {
         Self {
-            events: CloseEvents::watch(file),
-            polled_ms: AtomicU64::new(0),
+            close_events: CloseEvents::watch(file),
+            last_poll_ms: AtomicU64::new(0),
             count: AtomicU64::new(0),
         }
     }
@@ -28,10 +28,10 @@ impl OtherWriters {
     /// Returns a counter that increases after another writer has closed the file. Polls the kernel at most once per timer tick.
     pub(super) fn count(&self) -> u64 {
         let now_ms = tick_ms();
-        if let Some(events) = &self.events
-            && self.polled_ms.load(Ordering::Relaxed) != now_ms
+        if let Some(events) = &self.close_events
+            && self.last_poll_ms.load(Ordering::Relaxed) != now_ms
         {
-            self.polled_ms.store(now_ms, Ordering::Relaxed);
+            self.last_poll_ms.store(now_ms, Ordering::Relaxed);
             if events.take() {
                 self.count.fetch_add(1, Ordering::AcqRel);
             }

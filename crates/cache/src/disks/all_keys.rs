@@ -10,18 +10,19 @@ use crate::purge::Purged;
 use crate::scope::Purge;
 
 impl Disks {
-    pub async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
-        let (mask, _purging) = self.begin_purge(&what);
-        let work: Vec<_> = self.slots_in(mask).map(|slot| slot.cache.purge(what.clone())).collect();
+    pub async fn purge(&self, scope: Purge) -> Result<Purged, CacheError> {
+        let (mask, _purge_guard) = self.begin_purge(&scope);
+        let work: Vec<_> =
+            self.slots_in(mask).map(|slot| slot.cache.purge(scope.clone())).collect();
         let by_disk = Box::pin(self.finish_purge(mask, work)).await?;
         let objects = by_disk.iter().map(|purged| purged.objects).sum();
         Ok(Purged { objects, complete: by_disk.iter().all(|purged| purged.complete) })
     }
 
-    pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
-        let (mask, _purging) = self.begin_purge(&what);
+    pub async fn start_purge(&self, scope: Purge) -> Result<(), CacheError> {
+        let (mask, _purge_guard) = self.begin_purge(&scope);
         let work: Vec<_> =
-            self.slots_in(mask).map(|slot| slot.cache.start_purge(what.clone())).collect();
+            self.slots_in(mask).map(|slot| slot.cache.start_purge(scope.clone())).collect();
         Box::pin(self.finish_purge(mask, work)).await.map(drop)
     }
 
@@ -31,17 +32,17 @@ impl Disks {
     }
 
     pub async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
-        if let Some(only) = self.single_disk() {
-            return only.discard(keys).await;
+        if let Some(disk) = self.single_disk() {
+            return disk.discard(keys).await;
         }
         let mut by_disk: Vec<(&DiskSlot, Vec<String>)> =
             self.active().map(|slot| (slot, Vec::new())).collect();
         // Collect the disks that hold a key without being its default disk, and flush them below. A later purge would skip those disks, so
         // a crash must not bring the key back there.
-        let mut elsewhere = 0;
+        let mut flush_mask = 0;
         for key in keys {
             let claimants = self.claimant_mask(key);
-            elsewhere |= self.home_disk(key, claimants).bit & !self.home_disk(key, 0).bit;
+            flush_mask |= self.home_disk(key, claimants).bit & !self.home_disk(key, 0).bit;
             if claimants.count_ones() > 1 {
                 Box::pin(self.remove_spare(key)).await?;
             }
@@ -52,14 +53,14 @@ impl Disks {
         let work: Vec<_> =
             by_disk.iter().map(|(slot, disk_keys)| slot.cache.discard(disk_keys)).collect();
         run_concurrently(work).await?;
-        run_concurrently(self.slots_in(elsewhere).map(DiskSlot::flush).collect()).await.map(drop)
+        run_concurrently(self.slots_in(flush_mask).map(DiskSlot::flush).collect()).await.map(drop)
     }
 
     /// Waits until all changes already queued on any disk are visible to lookups.
     pub async fn wait_for_changes(&self) -> Result<(), CacheError> {
         // Discard a key that cannot exist, as a barrier. Changes are applied in order, so the discard completes after all earlier changes.
-        let nothing = ["\0nothing".to_owned()];
-        let work: Vec<_> = self.each().map(|disk| disk.discard(&nothing)).collect();
+        let barrier_keys = ["\0nothing".to_owned()];
+        let work: Vec<_> = self.each().map(|disk| disk.discard(&barrier_keys)).collect();
         run_concurrently(work).await.map(drop)
     }
 
@@ -86,10 +87,9 @@ impl Disks {
         &self,
         prefix: &str,
         after: Option<&str>,
-        at_most: usize,
+        limit: usize,
     ) -> Option<Vec<String>> {
-        let work: Vec<_> =
-            self.each().map(|disk| disk.sorted_keys(prefix, after, at_most)).collect();
+        let work: Vec<_> = self.each().map(|disk| disk.sorted_keys(prefix, after, limit)).collect();
         let mut keys = Vec::new();
         for disk_keys in join_all(work).await {
             keys.append(&mut disk_keys?);
@@ -97,7 +97,7 @@ impl Disks {
         // Each disk's keys are already sorted, so the stable sort only has to merge those runs.
         keys.sort();
         keys.dedup();
-        keys.truncate(at_most);
+        keys.truncate(limit);
         Some(keys)
     }
 
@@ -133,17 +133,17 @@ impl Disks {
 
     /// Registers a purge as in progress, and returns the bit mask of the disks that must apply it. A single-key purge skips disks that
     /// cannot hold the key, so that their failures do not affect it.
-    fn begin_purge(&self, what: &Purge) -> (u64, PurgeGuard<'_>) {
-        let _placing = self.0.placing.lock();
-        let mask = match what {
+    fn begin_purge(&self, scope: &Purge) -> (u64, PurgeGuard<'_>) {
+        let _placement_guard = self.0.placement_lock.lock();
+        let mask = match scope {
             Purge::Key(key) => {
                 let claimants = self.claimant_mask(key);
                 claimants | self.home_disk(key, claimants).bit
             }
             _ => self.arrangement(),
         };
-        let sources = self.slots_in(mask).map(|slot| slot.source).collect();
-        (mask, self.0.purges.begin(what.clone(), sources))
+        let pending_disks = self.slots_in(mask).map(|slot| slot.observer_id).collect();
+        (mask, self.0.purges.begin(scope.clone(), pending_disks))
     }
 
     async fn finish_purge<T, F: Future<Output = Result<T, CacheError>>>(
@@ -151,8 +151,8 @@ impl Disks {
         mask: u64,
         work: Vec<F>,
     ) -> Result<Vec<T>, CacheError> {
-        let others = self.flush_drops(self.arrangement() & !mask);
-        let (purged, flushed) = join(run_concurrently(work), others).await;
-        flushed.and(purged)
+        let flush_others = self.flush_drops(self.arrangement() & !mask);
+        let (purge_result, flush_result) = join(run_concurrently(work), flush_others).await;
+        flush_result.and(purge_result)
     }
 }

@@ -26,39 +26,44 @@ impl Disks {
         let work: Vec<_> = slots.iter().map(|slot| check_health(slot)).collect();
         let outcomes = join_all(work).await;
         // Count a failure only if another disk is healthy. If all disks fail, they share a cause, such as a frozen file system.
-        let is_any_well = outcomes.iter().any(Result::is_ok);
-        let mut failed = Vec::new();
+        let is_any_healthy = outcomes.iter().any(Result::is_ok);
+        let mut failed_disks = Vec::new();
         for (slot, outcome) in slots.into_iter().zip(outcomes) {
             match outcome {
-                Err(error) if is_any_well => {
+                Err(error) if is_any_healthy => {
                     if slot.failed_checks.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_FAILED_CHECKS {
-                        failed.push((slot, error));
+                        failed_disks.push((slot, error));
                     }
                 }
                 _ => slot.failed_checks.store(0, Ordering::Relaxed),
             }
         }
-        if !failed.is_empty()
-            && let Err(error) = self.retire_failed(failed).await
+        if !failed_disks.is_empty()
+            && let Err(error) = self.retire_failed(failed_disks).await
         {
             tracing::warn!(%error, "a disk that fails stays in use, because another one cannot record that it has left");
         }
     }
 
-    async fn retire_failed(&self, failed: Vec<(&DiskSlot, CacheError)>) -> Result<(), CacheError> {
+    async fn retire_failed(
+        &self,
+        failed_disks: Vec<(&DiskSlot, CacheError)>,
+    ) -> Result<(), CacheError> {
         let mut roster = self.0.roster.lock().await;
-        let mask = failed.iter().fold(0, |mask, (slot, _)| mask | slot.bit);
-        let others = self.arrangement() & !mask;
-        let next = roster.with_members(self.slots_in(others).map(|slot| slot.id).collect());
-        self.write_roster(others, &next).await?;
-        *roster = next;
-        self.leave(mask);
-        for (slot, error) in failed {
-            let why = match error {
+        let failed_mask =
+            failed_disks.iter().fold(0, |failed_mask, (slot, _)| failed_mask | slot.bit);
+        let remaining_mask = self.arrangement() & !failed_mask;
+        let next_roster =
+            roster.with_members(self.slots_in(remaining_mask).map(|slot| slot.id).collect());
+        self.write_roster(remaining_mask, &next_roster).await?;
+        *roster = next_roster;
+        self.leave(failed_mask);
+        for (slot, error) in failed_disks {
+            let reason = match error {
                 CacheError::Stalled => "it has stopped answering".to_owned(),
                 error => format_with_source(&error),
             };
-            self.report_absent(slot.path().to_owned(), &why);
+            self.report_absent(slot.path().to_owned(), &reason);
         }
         self.apply_memory_setting();
         Ok(())
@@ -71,12 +76,12 @@ async fn check_health(slot: &DiskSlot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
     // Raise the threshold by one second per failed check, so that the checks keep failing only if the same operation stays stuck. A disk
     // that is merely slow will pass.
-    let failed = Duration::from_secs(slot.failed_checks.load(Ordering::Relaxed).into());
-    if watch.is_stalled(STALL_THRESHOLD + failed) {
+    let extra_time = Duration::from_secs(slot.failed_checks.load(Ordering::Relaxed).into());
+    if watch.is_stalled(STALL_THRESHOLD + extra_time) {
         return Err(CacheError::Stalled);
     }
-    let errors = slot.catalog().counters.io_errors.read();
-    if errors != slot.flushed_errors.load(Ordering::Relaxed) {
+    let error_count = slot.catalog().counters.io_errors.read();
+    if error_count != slot.flushed_errors.load(Ordering::Relaxed) {
         // Test a read before flushing, because a successful flush marks the errors as handled and the test would not be repeated.
         watch.limit(STALL_THRESHOLD, || probe(slot)).await?;
     } else if !slot.has_unflushed_drops() {
@@ -89,7 +94,7 @@ async fn check_health(slot: &DiskSlot) -> Result<(), CacheError> {
 async fn probe(slot: &DiskSlot) -> Result<(), CacheError> {
     let engine = slot.cache.engine();
     let reads = engine.reads.clone();
-    let job = engine.disk.blocking.run(move || reads.probe_disk());
+    let job = engine.disk.blocking_pool.run(move || reads.probe_disk());
     match job.await.ok_or(CacheError::Closed)? {
         // Ignore a failed buffer allocation, because it does not indicate a disk fault.
         Err(source) if source.kind() != io::ErrorKind::OutOfMemory => {

@@ -35,8 +35,8 @@ impl FoundDisk {
         let (observer, source) = purges.wrap_observer(builder.observer.clone());
         let cache = (policy.open)(builder.clone().observer(observer)).await?;
         let shared_cache = cache.clone();
-        let read = tokio::task::spawn_blocking(move || Roster::read(&shared_cache)).await;
-        let roster = read.map_err(|_| CacheError::Closed)??;
+        let read_result = tokio::task::spawn_blocking(move || Roster::read(&shared_cache)).await;
+        let roster = read_result.map_err(|_| CacheError::Closed)??;
         let mut slot = DiskSlot::new(cache, source);
         slot.id = roster.as_ref().and_then(|roster| roster.disk_id).unwrap_or(slot.seed);
         Ok(Self { slot, roster, builder })

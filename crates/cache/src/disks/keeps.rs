@@ -19,12 +19,12 @@ impl Disks {
     }
 
     pub async fn release(&self, name: &str) -> Result<bool, CacheError> {
-        let turn = self.0.keeping.lock().await;
-        let before = self.kept_until_ms();
+        let keeps_guard = self.0.keeps_lock.lock().await;
+        let previous_expiry_ms = self.kept_until_ms();
         let work: Vec<_> = self.each().map(|disk| disk.release(name)).collect();
         let was_kept = run_concurrently(work).await?.contains(&true);
-        drop(turn);
-        self.record_keep_expiry(before).await;
+        drop(keeps_guard);
+        self.record_keep_expiry(previous_expiry_ms).await;
         Ok(was_kept)
     }
 
@@ -36,7 +36,7 @@ impl Disks {
         for disk in disks {
             match disk.read_keep(name).await {
                 Ok(None) => {}
-                Ok(found) => return Ok(found),
+                Ok(keep) => return Ok(keep),
                 Err(error) => outcome = Err(error),
             }
         }
@@ -90,8 +90,8 @@ impl Disks {
         tables.map(|table| table.last_end_ms()).max().unwrap_or(0)
     }
 
-    async fn record_keep_expiry(&self, until_before_ms: u64) {
-        if self.kept_until_ms() != until_before_ms {
+    async fn record_keep_expiry(&self, previous_expiry_ms: u64) {
+        if self.kept_until_ms() != previous_expiry_ms {
             self.write_roster_file(&*self.0.roster.lock().await).await;
         }
     }
@@ -99,61 +99,62 @@ impl Disks {
     async fn put_keep(&self, keep: Keep, may_refuse: bool) -> Result<(), CacheError> {
         // Run the update in a separate task, so that it completes or rolls back on all disks even if the caller is cancelled.
         let disks = self.clone();
-        let keeping = tokio::spawn(async move {
-            let before = disks.kept_until_ms();
+        let update_task = tokio::spawn(async move {
+            let previous_expiry_ms = disks.kept_until_ms();
             disks.keep_on_each(keep, may_refuse).await?;
-            disks.record_keep_expiry(before).await;
+            disks.record_keep_expiry(previous_expiry_ms).await;
             Ok(())
         });
-        keeping.await.map_err(|_| CacheError::Closed)?
+        update_task.await.map_err(|_| CacheError::Closed)?
     }
 
     async fn keep_on_each(&self, keep: Keep, may_refuse: bool) -> Result<(), CacheError> {
-        let _turn = self.0.keeping.lock().await;
+        let _keeps_guard = self.0.keeps_lock.lock().await;
         if self.has_been_alone() {
             let limit = if may_refuse { self.keep_limit() } else { u64::MAX };
             return self.first().keep_with_limit(keep, limit).await;
         }
         let slots: Vec<&DiskSlot> = self.active().collect();
         let capacity = self.capacity();
-        let wanted = stems_of(&keep);
-        let work: Vec<_> = slots.iter().map(|slot| DiskCharge::measure(slot, &wanted)).collect();
+        let requested_bytes = stems_of(&keep);
+        let work: Vec<_> =
+            slots.iter().map(|slot| DiskCharge::measure(slot, &requested_bytes)).collect();
         let mut charges = run_concurrently(work).await?;
-        let fits = distribute_unstored(&mut charges, &wanted, may_refuse);
-        let mut changed = Vec::new();
+        let fits = distribute_unstored(&mut charges, &requested_bytes, may_refuse);
+        let mut changed_disks = Vec::new();
         for (slot, charge) in slots.into_iter().zip(charges) {
             let disk_keep = charge.applied_to(keep.clone());
-            let earlier = slot.cache.read_keep_after_updates(&keep.name).await;
-            if matches!(&earlier, Ok(Some(earlier)) if *earlier == disk_keep) {
+            let previous_keep = slot.cache.read_keep_after_updates(&keep.name).await;
+            if matches!(&previous_keep, Ok(Some(previous_keep)) if *previous_keep == disk_keep) {
                 continue;
             }
             let limit = match slot.cache.keep_limit() {
-                _ if !may_refuse || charge.total() <= charge.claimed => u64::MAX,
+                _ if !may_refuse || charge.total() <= charge.claimed_bytes => u64::MAX,
                 // The total fits, so let this disk exceed its limit by an eighth. Stored objects are not spread evenly over the disks.
                 limit if fits => limit + limit / 8,
                 limit => limit,
             };
             if let Err(error) = slot.cache.keep_with_limit(disk_keep, limit).await {
-                undo(&keep.name, changed).await;
+                undo(&keep.name, changed_disks).await;
                 return Err(scale_to_all_disks(error, capacity, slot.capacity()));
             }
             // Roll this disk back later only if its previous record was readable. The only other way to undo the change is to delete the
             // record, which would expose its objects to eviction.
-            if let Ok(earlier) = earlier {
-                changed.push((&slot.cache, earlier));
+            if let Ok(previous_keep) = previous_keep {
+                changed_disks.push((&slot.cache, previous_keep));
             }
         }
         Ok(())
     }
 }
 
-async fn undo(name: &str, changed: Vec<(&RawDiskCache, Option<Keep>)>) {
-    for (disk, earlier) in changed {
-        let undone = match earlier {
-            Some(earlier) => disk.keep_with_limit(earlier, u64::MAX).await,
+async fn undo(name: &str, changed_disks: Vec<(&RawDiskCache, Option<Keep>)>) {
+    for (disk, previous_keep) in changed_disks {
+        let result = match previous_keep {
+            Some(previous_keep) => disk.keep_with_limit(previous_keep, u64::MAX).await,
             None => disk.release(name).await.map(drop),
         };
-        if let Err(error) = undone {
+        if let Err(error) = result {
             tracing::warn!(name, %error, "one disk has a keep that another one has refused; release it");
         }
     }

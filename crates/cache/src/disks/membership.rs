@@ -31,16 +31,16 @@ impl Disks {
     /// Opens several disks as one cache, with the default [`DiskPolicy`]. See [`Self::open_with`] for the parameters and the result.
     pub async fn open(
         builders: Vec<CacheBuilder>,
-        witness: PathBuf,
+        roster_path: PathBuf,
         rank: DiskRankFn,
     ) -> Result<(Self, bool), CacheError> {
-        Self::open_with(builders, witness, rank, DiskPolicy::default()).await
+        Self::open_with(builders, roster_path, rank, DiskPolicy::default()).await
     }
 
     /// Opens several disks as one cache. A disk that missed changes while it was absent loses all objects that are not protected from
     /// eviction. Missing or failing disks are skipped, as long as one disk works.
     ///
-    /// Each disk stores the list of member disks, and the file at `witness` holds an extra copy. That copy reveals an outdated disk even if
+    /// Each disk stores the list of member disks, and the file at `roster_path` holds an extra copy. That copy reveals an outdated disk even if
     /// no other disk is present. The returned `bool` is true if the first disk is the same as in the previous run.
     ///
     /// # Errors
@@ -48,76 +48,85 @@ impl Disks {
     /// at risk. Errors from [`CacheBuilder::open`] are returned if they are not disk failures, or if no disk works.
     pub async fn open_with(
         builders: Vec<CacheBuilder>,
-        witness: PathBuf,
+        roster_path: PathBuf,
         rank: DiskRankFn,
         policy: DiskPolicy,
     ) -> Result<(Self, bool), CacheError> {
         check_count(builders.len())?;
         let purges = Arc::<PendingPurges>::default();
-        let is_several = builders.len() > 1;
+        let has_several_disks = builders.len() > 1;
         let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
-        let path = witness.clone();
-        let witnessed = tokio::task::spawn_blocking(move || Roster::read_file(&path)).await;
-        let witnessed = witnessed.map_err(|_| CacheError::Closed)?;
-        let witnessed =
-            witnessed.map_err(|error| damaged_roster_error(&witness, &error))?.unwrap_or_default();
+        let path = roster_path.clone();
+        let file_roster = tokio::task::spawn_blocking(move || Roster::read_file(&path)).await;
+        let file_roster = file_roster.map_err(|_| CacheError::Closed)?;
+        let file_roster = file_roster
+            .map_err(|error| damaged_roster_error(&roster_path, &error))?
+            .unwrap_or_default();
         let needs_successor = !policy.has_other_record
-            && builders
-                .iter()
-                .any(|builder| !builder.format && builder.clock.now_ms() < witnessed.kept_until_ms);
+            && builders.iter().any(|builder| {
+                !builder.format && builder.clock.now_ms() < file_roster.kept_until_ms
+            });
         // Check for missing disks before opening them, because opening would create new cache files under an empty mount point.
         if needs_successor && !paths.iter().any(|path| path.exists()) {
-            return Err(missing_disks_error(&witness));
+            return Err(missing_disks_error(&roster_path));
         }
-        let (found, mut faults) = open_all(builders, &purges, policy).await?;
-        let mut known = Roster::default();
-        for roster in found.iter().filter_map(|disk| disk.roster.as_ref()) {
-            known.merge(roster);
+        let (found_disks, mut faults) = open_all(builders, &purges, policy).await?;
+        let mut merged_roster = Roster::default();
+        for roster in found_disks.iter().filter_map(|disk| disk.roster.as_ref()) {
+            merged_roster.merge(roster);
         }
         // Ignore the external copy of the disk list if there has only ever been one disk. In that case, the file only records when eviction
         // protection ends.
-        if is_several || witnessed.members.len() + witnessed.departed.len() > 1 {
-            known.merge(&witnessed);
+        if has_several_disks || file_roster.members.len() + file_roster.departed.len() > 1 {
+            merged_roster.merge(&file_roster);
         }
-        let evidence = RosterEvidence { known: &known, witnessed: &witnessed, witness: &witness };
-        if needs_successor && !found.is_empty() && !evidence.has_successor(&found) {
-            return Err(missing_disks_error(&witness));
+        let evidence = RosterEvidence {
+            merged_roster: &merged_roster,
+            file_roster: &file_roster,
+            roster_path: &roster_path,
+        };
+        if needs_successor && !found_disks.is_empty() && !evidence.has_successor(&found_disks) {
+            return Err(missing_disks_error(&roster_path));
         }
-        let is_alone = !is_several && known.members.is_empty() && known.departed.is_empty();
-        let anchor = evidence.choose_anchor(&found);
-        let first_before = anchor.and_then(|anchor| match &anchor.roster {
+        let is_single_disk = !has_several_disks
+            && merged_roster.members.is_empty()
+            && merged_roster.departed.is_empty();
+        let anchor = evidence.choose_anchor(&found_disks);
+        let previous_first_id = anchor.and_then(|anchor| match &anchor.roster {
             Some(roster) => roster.members.first().copied(),
             None => Some(anchor.slot.id),
         });
-        let secret = secret_of(anchor.or_else(|| found.iter().find(|disk| disk.has_keeps())))?;
-        let mut slots: Vec<DiskSlot> = if is_alone {
-            found.into_iter().map(|disk| disk.slot).collect()
+        let secret =
+            secret_of(anchor.or_else(|| found_disks.iter().find(|disk| disk.has_keeps())))?;
+        let mut slots: Vec<DiskSlot> = if is_single_disk {
+            found_disks.into_iter().map(|disk| disk.slot).collect()
         } else {
-            let outdated = evidence.outdated_flags(&found)?;
-            let keeps = evidence.resolve_keeps(&found).await?;
-            write_roster_to_departed(&found, &Roster { secret, ..known.clone() }).await;
-            let reception = JoinContext { keeps: &keeps, purges: &purges, policy };
-            bring_up_to_date(found, &outdated, &reception, &mut faults).await?
+            let is_outdated = evidence.outdated_flags(&found_disks)?;
+            let keeps = evidence.resolve_keeps(&found_disks).await?;
+            write_roster_to_departed(&found_disks, &Roster { secret, ..merged_roster.clone() })
+                .await;
+            let join_context = JoinContext { keeps: &keeps, purges: &purges, policy };
+            bring_up_to_date(found_disks, &is_outdated, &join_context, &mut faults).await?
         };
-        known.secret = secret;
-        let roster = if is_alone {
-            let secret = slots.first().map_or(known.secret, |only| only.cache.secret());
-            Roster { secret, members: slots.iter().map(|slot| slot.id).collect(), ..known }
+        merged_roster.secret = secret;
+        let roster = if is_single_disk {
+            let secret = slots.first().map_or(merged_roster.secret, |only| only.cache.secret());
+            Roster { secret, members: slots.iter().map(|slot| slot.id).collect(), ..merged_roster }
         } else {
-            write_roster_to_all(&mut slots, known, &mut faults).await
+            write_roster_to_all(&mut slots, merged_roster, &mut faults).await
         };
         let mut slots = slots.into_iter();
         let Some(first) = slots.next() else {
             return Err(faults.into_iter().next().map_or(CacheError::Closed, |(_, error)| error));
         };
         let is_same_first = paths.first().is_some_and(|path| path == first.path())
-            && first_before.is_none_or(|id| id == first.id);
-        let disks = Self::new(first, roster.clone(), purges, Some(witness), rank, policy);
+            && previous_first_id.is_none_or(|id| id == first.id);
+        let disks = Self::new(first, roster.clone(), purges, Some(roster_path), rank, policy);
         slots.for_each(|slot| disks.join(slot));
         for (path, error) in faults {
             disks.report_absent(path, &format_with_source(&error));
         }
-        if !is_alone || witnessed.kept_until_ms.max(disks.kept_until_ms()) > 0 {
+        if !is_single_disk || file_roster.kept_until_ms.max(disks.kept_until_ms()) > 0 {
             disks.write_roster_file(&roster).await;
         }
         Ok((disks, is_same_first))
@@ -134,7 +143,7 @@ impl Disks {
         if self.active().any(|slot| slot.path() == path) {
             return Ok(());
         }
-        let was_absent = self.0.absent.lock().iter().any(|(absent, _)| *absent == path);
+        let was_absent = self.0.absent_disks.lock().iter().any(|(absent, _)| *absent == path);
         match self.admit(builder, &mut roster).await {
             Ok(()) => {}
             Err(error) if was_absent => {
@@ -151,18 +160,21 @@ impl Disks {
 
     /// Removes from the list of unavailable disks every path for which `is_wanted` returns `false`.
     pub fn retain_absent(&self, is_wanted: impl Fn(&Path) -> bool) {
-        self.0.absent.lock().retain(|(path, _)| is_wanted(path));
+        self.0.absent_disks.lock().retain(|(path, _)| is_wanted(path));
     }
 
     /// Closes all disks. Errors from disks that were already taken out of service are ignored.
     pub async fn close(&self) -> Result<(), CacheError> {
-        let active = self.arrangement();
-        let [in_use, given_up]: [Vec<_>; 2] = [active, !active]
+        let active_mask = self.arrangement();
+        let [close_active, close_retired]: [Vec<_>; 2] = [active_mask, !active_mask]
             .map(|mask| self.slots_in(mask).map(|slot| slot.cache.close()).collect());
-        join(run_concurrently(in_use), timeout(OPTIONAL_STEP_TIMEOUT, join_all(given_up)))
-            .await
-            .0
-            .map(drop)
+        join(
+            run_concurrently(close_active),
+            timeout(OPTIONAL_STEP_TIMEOUT, join_all(close_retired)),
+        )
+        .await
+        .0
+        .map(drop)
     }
 
     /// Writes `roster`, the list of member disks, to the disks in `mask` and to the file that holds its extra copy.
@@ -175,7 +187,7 @@ impl Disks {
 
     pub(super) fn report_absent(&self, path: PathBuf, why: &str) {
         tracing::error!(path = %path.display(), why, "the node goes on without a disk; its kept files are back when it returns, and its other objects are lost");
-        self.0.absent.lock().push((path, why.to_owned()));
+        self.0.absent_disks.lock().push((path, why.to_owned()));
     }
 
     async fn admit(
@@ -186,43 +198,43 @@ impl Disks {
         check_count(self.opened().count() + 1)?;
         let purges = &self.0.purges;
         let policy = self.0.policy;
-        builder.memory = Some(self.first().engine().disk.memory.clone());
-        let mut found = FoundDisk::open(builder, purges, policy, true).await?;
-        let has_left = roster.departed.contains(&found.slot.id);
-        let is_stranger =
-            !has_left && (found.has_objects() || roster.has_or_had_member(found.slot.id));
-        if is_stranger {
-            found.check_erasable()?;
+        builder.memory_pools = Some(self.first().engine().disk.memory.clone());
+        let mut disk = FoundDisk::open(builder, purges, policy, true).await?;
+        let has_left = roster.departed.contains(&disk.slot.id);
+        let is_foreign =
+            !has_left && (disk.has_objects() || roster.has_or_had_member(disk.slot.id));
+        if is_foreign {
+            disk.check_erasable()?;
         }
         // Lock the `Keep` records until this disk has joined. Purging a protected object updates its record first, so the disk cannot miss
         // such a purge.
-        let _keeping = self.0.keeping.lock().await;
+        let _keeps_guard = self.0.keeps_lock.lock().await;
         let keeps = read_keeps(self.active().collect()).await?;
-        let reception = JoinContext { keeps: &keeps, purges, policy };
+        let join_context = JoinContext { keeps: &keeps, purges, policy };
         let mut keys = Vec::new();
-        if has_left || is_stranger {
-            (found, keys) = reception.prepare_returning(found, self.active().collect()).await?;
+        if has_left || is_foreign {
+            (disk, keys) = join_context.prepare_returning(disk, self.active().collect()).await?;
         }
-        let slot = found.slot;
-        reception.copy_keeps(&slot).await?;
-        let next =
+        let slot = disk.slot;
+        join_context.copy_keeps(&slot).await?;
+        let next_roster =
             roster.with_members(self.active().map(|member| member.id).chain([slot.id]).collect());
         // Write the new membership list to the existing disks first. The new disk must not record itself as a member before they know of
         // it, because they would not notice its absence.
-        self.write_roster(self.arrangement(), &next).await?;
+        self.write_roster(self.arrangement(), &next_roster).await?;
         slot.cache.zero_copy().set_config(self.zero_copy(None).config());
         if keys.is_empty() {
-            write_roster_to(&slot, &next).await?;
+            write_roster_to(&slot, &next_roster).await?;
             self.join(slot);
-            *roster = next;
+            *roster = next_roster;
             return Ok(());
         }
         // Write the disk's new ID to it last. If the node crashes before that, the disk still counts as outdated, so startup checks it for
         // duplicate keys again.
-        let before = self.arrangement();
+        let previous_mask = self.arrangement();
         self.join_with_keys(slot, keys).await?;
-        *roster = next;
-        self.write_roster(self.arrangement() & !before, roster).await
+        *roster = next_roster;
+        self.write_roster(self.arrangement() & !previous_mask, roster).await
     }
 
     /// Puts a returning disk that holds `keys` into service. First removes from it each key that another disk stores or is uploading, so
@@ -233,30 +245,30 @@ impl Disks {
         mut keys: Vec<String>,
     ) -> Result<(), CacheError> {
         loop {
-            let replaced: Vec<String> = {
-                let _placing = self.0.placing.lock();
-                let replaced: Vec<_> =
+            let replaced_keys: Vec<String> = {
+                let _placement_guard = self.0.placement_lock.lock();
+                let replaced_keys: Vec<_> =
                     keys.extract_if(.., |key| self.claimant_mask(key) != 0).collect();
-                if replaced.is_empty() {
+                if replaced_keys.is_empty() {
                     self.join(slot);
                     return Ok(());
                 }
-                replaced
+                replaced_keys
             };
-            slot.cache.discard(&replaced).await?;
+            slot.cache.discard(&replaced_keys).await?;
             slot.cache.sync().await?;
         }
     }
 
     pub(super) async fn write_roster_file(&self, roster: &Roster) {
-        let Some(path) = self.0.witness.clone() else { return };
+        let Some(path) = self.0.roster_path.clone() else { return };
         let roster = Roster { kept_until_ms: self.kept_until_ms(), ..roster.clone() };
-        let writing = tokio::task::spawn_blocking(move || {
+        let write_task = tokio::task::spawn_blocking(move || {
             if let Err(error) = roster.write_file(&path) {
                 tracing::warn!(path = %path.display(), %error, "only the disks themselves record which of them were away; check --data-dir");
             }
         });
-        drop(timeout(OPTIONAL_STEP_TIMEOUT, writing).await);
+        drop(timeout(OPTIONAL_STEP_TIMEOUT, write_task).await);
     }
 }
 
@@ -278,31 +290,31 @@ async fn open_all(
     let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
     // Open the disks one at a time if any is sized as a percentage. Files opened concurrently on one file system would all count the same
     // free space.
-    let is_in_turn = builders.iter().any(|builder| builder.size_share.is_some());
-    let memory = MemoryPools::new()?;
+    let opens_sequentially = builders.iter().any(|builder| builder.size_percent.is_some());
+    let memory_pools = MemoryPools::new()?;
     let work: Vec<_> = builders
         .into_iter()
-        .map(|builder| CacheBuilder { memory: Some(memory.clone()), ..builder })
+        .map(|builder| CacheBuilder { memory_pools: Some(memory_pools.clone()), ..builder })
         .map(|builder| FoundDisk::open(builder, purges, policy, paths.len() > 1))
         .collect();
     let mut results = Vec::new();
-    if is_in_turn {
-        for opening in work {
-            results.push(opening.await);
+    if opens_sequentially {
+        for future in work {
+            results.push(future.await);
         }
     } else {
         results = join_all(work).await;
     }
-    let mut found = Vec::new();
+    let mut found_disks = Vec::new();
     let mut faults = Faults::new();
-    for (path, opened) in paths.iter().zip(results) {
-        match opened {
-            Ok(disk) => found.push(disk),
+    for (path, result) in paths.iter().zip(results) {
+        match result {
+            Ok(disk) => found_disks.push(disk),
             Err(error) if is_disk_failure(path, &error) => faults.push((path.clone(), error)),
             Err(error) => return Err(error),
         }
     }
-    Ok((found, faults))
+    Ok((found_disks, faults))
 }
 
 /// Returns the [`Disks::secret`] recorded on `disk`, or new random bytes if `disk` is `None`.
@@ -341,44 +353,46 @@ pub(super) fn format_with_source(error: &CacheError) -> String {
     }
 }
 
-/// Writes the merged list of member disks to each returning disk, meaning a disk in `found` that had left the set. Call this before erasing
+/// Writes the merged list of member disks to each returning disk, meaning a disk in `found_disks` that had left the set. Call this before erasing
 /// any disk, because the disk to be erased may hold the only record that another disk had left.
-async fn write_roster_to_departed(found: &[FoundDisk], known: &Roster) {
-    let departed = found.iter().filter(|disk| known.departed.contains(&disk.slot.id));
-    let next_roster = known.with_members(found.iter().map(|disk| disk.slot.id).collect());
+async fn write_roster_to_departed(found_disks: &[FoundDisk], merged_roster: &Roster) {
+    let departed = found_disks.iter().filter(|disk| merged_roster.departed.contains(&disk.slot.id));
+    let next_roster =
+        merged_roster.with_members(found_disks.iter().map(|disk| disk.slot.id).collect());
     let work: Vec<_> = departed.map(|disk| write_roster_to(&disk.slot, &next_roster)).collect();
     // Errors can be ignored, because the next step either gives the disk a new ID or fails on it again.
     drop(join_all(work).await);
 }
 
-/// Removes stale objects from each disk whose flag in `outdated` is set, and copies the current eviction protection records to all disks.
+/// Removes stale objects from each disk whose flag in `is_outdated` is set, and copies the current eviction protection records to all disks.
 /// Returns the usable disks in their original order, and adds failing disks to `faults`.
 async fn bring_up_to_date(
-    found: Vec<FoundDisk>,
-    outdated: &[bool],
-    reception: &JoinContext<'_>,
+    found_disks: Vec<FoundDisk>,
+    is_outdated: &[bool],
+    join_context: &JoinContext<'_>,
     faults: &mut Faults,
 ) -> Result<Vec<DiskSlot>, CacheError> {
-    let mut found: Vec<_> = found.into_iter().enumerate().collect();
-    found.sort_by_key(|(at, _)| outdated[*at]);
-    let mut ready = BTreeMap::new();
-    for (at, mut disk) in found {
+    let mut found_disks: Vec<_> = found_disks.into_iter().enumerate().collect();
+    found_disks.sort_by_key(|(index, _)| is_outdated[*index]);
+    let mut ready_slots = BTreeMap::new();
+    for (index, mut disk) in found_disks {
         let path = disk.builder.path.clone();
-        let updated = async {
-            if outdated[at] {
-                (disk, _) = reception.prepare_returning(disk, ready.values().collect()).await?;
+        let update = async {
+            if is_outdated[index] {
+                (disk, _) =
+                    join_context.prepare_returning(disk, ready_slots.values().collect()).await?;
             }
-            reception.copy_keeps(&disk.slot).await.map(|()| disk.slot)
+            join_context.copy_keeps(&disk.slot).await.map(|()| disk.slot)
         };
-        match updated.await {
-            Ok(slot) => drop(ready.insert(at, slot)),
-            Err(error) if outdated[at] || is_disk_failure(&path, &error) => {
+        match update.await {
+            Ok(slot) => drop(ready_slots.insert(index, slot)),
+            Err(error) if is_outdated[index] || is_disk_failure(&path, &error) => {
                 faults.push((path, error));
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(ready.into_values().collect())
+    Ok(ready_slots.into_values().collect())
 }
 
 /// Writes the same membership list to all `slots`, and returns the list. A disk whose write fails is moved to `faults` and recorded as
@@ -393,16 +407,16 @@ async fn write_roster_to_all(
     let members = roster.members.clone();
     let order = |slots: &[DiskSlot]| {
         let mut order: Vec<usize> = (0..slots.len()).collect();
-        order.sort_by_key(|at| {
-            (!members.contains(&slots[*at].id), slots[*at].cache.stats().objects == 0)
+        order.sort_by_key(|index| {
+            (!members.contains(&slots[*index].id), slots[*index].cache.stats().objects == 0)
         });
         order
     };
     'again: loop {
         roster = roster.with_members(slots.iter().map(|slot| slot.id).collect());
-        for at in order(slots) {
-            if let Err(error) = write_roster_to(&slots[at], &roster).await {
-                faults.push((slots.remove(at).path().to_owned(), error));
+        for index in order(slots) {
+            if let Err(error) = write_roster_to(&slots[index], &roster).await {
+                faults.push((slots.remove(index).path().to_owned(), error));
                 continue 'again;
             }
         }
@@ -413,13 +427,13 @@ async fn write_roster_to_all(
 async fn write_roster_to(slot: &DiskSlot, roster: &Roster) -> Result<(), CacheError> {
     let cache = slot.cache.clone();
     let roster = Roster { disk_id: Some(slot.id), ..roster.clone() };
-    let recording = async {
-        let turn = slot.recording.clone().lock_owned().await;
-        let writing = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+    let locked_write = async {
+        let guard = slot.roster_write_lock.clone().lock_owned().await;
+        let write_task = tokio::task::spawn_blocking(move || {
+            let _guard = guard;
             roster.write(&cache)
         });
-        writing.await.map_err(|_| CacheError::Closed)?
+        write_task.await.map_err(|_| CacheError::Closed)?
     };
-    timeout(ROSTER_WRITE_TIMEOUT, recording).await.unwrap_or(Err(CacheError::Stalled))
+    timeout(ROSTER_WRITE_TIMEOUT, locked_write).await.unwrap_or(Err(CacheError::Stalled))
 }

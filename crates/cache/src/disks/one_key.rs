@@ -21,7 +21,7 @@ use crate::write::queue::ExtentContent;
 struct Placed<'a> {
     home: &'a DiskSlot,
     /// The bit mask of the disks from which the key must be removed before it is changed on `home`.
-    others: u64,
+    removal_mask: u64,
     _upload: UploadTicket,
 }
 
@@ -33,12 +33,12 @@ impl Disks {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<ObjectWriter, CacheError> {
-        let Some(only) = self.single_disk() else {
+        let Some(disk) = self.single_disk() else {
             return Box::pin(self.writer_on_home_disk(limit, key, len, options)).await;
         };
-        let writer = only.writer_up_to(limit, key, len, options).await?;
+        let writer = disk.writer_up_to(limit, key, len, options).await?;
         // Check for a race: a second disk may have joined and accepted the same key before this upload was registered.
-        if self.single_disk().is_none() && self.place(key).others != 0 {
+        if self.single_disk().is_none() && self.place(key).removal_mask != 0 {
             return Err(CacheError::NoSpace { len: len.unwrap_or(0) });
         }
         Ok(writer)
@@ -52,22 +52,22 @@ impl Disks {
         tags: Vec<String>,
     ) -> Result<Version, CacheError> {
         let key = &object.meta().key;
-        let placed = self.place(key);
-        let home = &placed.home.cache;
+        let placement = self.place(key);
+        let home = &placement.home.cache;
         // Reject an outdated `object` now, so that an update that is certain to fail does not remove the key's backup copy.
-        if !placed.home.has_opened(object)
-            || placed.others != 0 && !home.is_current(&object.known())
+        if !placement.home.has_opened(object)
+            || placement.removal_mask != 0 && !home.is_current(&object.known())
         {
             return Err(CacheError::PreconditionFailed { key: key.clone() });
         }
-        Box::pin(self.remove_from_others(key, &placed)).await?;
+        Box::pin(self.remove_from_others(key, &placement)).await?;
         home.renew_with_tags(object, attributes, ttl, tags).await
     }
 
     pub async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
-        let placed = self.place(key);
-        Box::pin(self.remove_from_others(key, &placed)).await?;
-        placed.home.cache.remove_if(key, expect).await
+        let placement = self.place(key);
+        Box::pin(self.remove_from_others(key, &placement)).await?;
+        placement.home.cache.remove_if(key, expect).await
     }
 
     /// Stores a backup copy (a *spare*) of a metadata-only object on a second disk, for use if the first disk is lost. The copy is stored
@@ -81,19 +81,19 @@ impl Disks {
         let home = self.home_disk(key, self.holder_mask(key));
         let found = home.cache.find_expired(key, false).await?;
         let Some(object) = found.filter(Object::is_empty) else { return Ok(()) };
-        let Some((other, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
+        let Some((spare_disk, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
         let meta = object.meta();
         let annex = object.description().annex.clone();
         let content = Box::new(ExtentContent {
             meta: ObjectMeta { expires_ms: Some(meta.stored_ms), ..meta.clone() },
             annex,
-            hash: other.catalog().hash(key),
+            hash: spare_disk.catalog().hash(key),
             generation: upload.generation,
             body: Bytes::new(),
             part: None,
-            renews: false,
+            is_renewal: false,
         });
-        let packer = &other.cache.engine().writes.packer;
+        let packer = &spare_disk.cache.engine().writes.packer;
         packer.store(content, ExpectedExtent::Is(None), upload, None, true).await.map(drop)
     }
 
@@ -107,24 +107,24 @@ impl Disks {
     }
 
     #[inline]
-    pub fn open_known(&self, known: &Known) -> Option<Object> {
+    pub fn open_known(&self, saved_meta: &Known) -> Option<Object> {
         match self.single_disk() {
-            Some(only) => only.open_known(known),
-            None => self.slot_of(known)?.cache.open_known(known),
+            Some(disk) => disk.open_known(saved_meta),
+            None => self.slot_of(saved_meta)?.cache.open_known(saved_meta),
         }
     }
 
     #[inline]
-    pub fn is_current(&self, known: &Known) -> bool {
+    pub fn is_current(&self, saved_meta: &Known) -> bool {
         match self.single_disk() {
-            Some(only) => only.is_current(known),
-            None => self.slot_of(known).is_some_and(|slot| slot.cache.is_current(known)),
+            Some(disk) => disk.is_current(saved_meta),
+            None => self.slot_of(saved_meta).is_some_and(|slot| slot.cache.is_current(saved_meta)),
         }
     }
 
     pub fn may_hold(&self, key: &str) -> bool {
         match self.single_disk() {
-            Some(only) => only.may_hold(key),
+            Some(disk) => disk.may_hold(key),
             None => self.claimant_mask(key) != 0,
         }
     }
@@ -152,20 +152,21 @@ impl Disks {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<ObjectWriter, CacheError> {
-        let placed = self.place(key);
-        self.remove_from_others(key, &placed).await?;
-        placed.home.cache.writer_up_to(limit, key, len, options).await
+        let placement = self.place(key);
+        self.remove_from_others(key, &placement).await?;
+        placement.home.cache.writer_up_to(limit, key, len, options).await
     }
 
     fn place(&self, key: &str) -> Placed<'_> {
-        let _placing = self.0.placing.lock();
+        let _placement_guard = self.0.placement_lock.lock();
         let claimants = self.claimant_mask(key);
-        let by_rank = self.home_disk(key, claimants);
-        let home = if claimants == 0 { self.home_of_kept(key).unwrap_or(by_rank) } else { by_rank };
+        let top_ranked = self.home_disk(key, claimants);
+        let home =
+            if claimants == 0 { self.home_of_kept(key).unwrap_or(top_ranked) } else { top_ranked };
         let upload = home.catalog().rules.begin_upload(home.catalog().hash(key));
         // Also remove the key from its highest-ranked disk, if that is not `home`. An unflushed removal on that disk could be undone by a
         // crash.
-        Placed { home, others: (claimants | by_rank.bit) & !home.bit, _upload: upload }
+        Placed { home, removal_mask: (claimants | top_ranked.bit) & !home.bit, _upload: upload }
     }
 
     /// Chooses the disk for a new object that is protected from eviction. Only disks with space reserved for `key` are candidates. Returns
@@ -180,9 +181,13 @@ impl Disks {
     }
 
     /// Durably removes `key` from all disks except `placed.home`.
-    async fn remove_from_others(&self, key: &str, placed: &Placed<'_>) -> Result<(), CacheError> {
+    async fn remove_from_others(
+        &self,
+        key: &str,
+        placement: &Placed<'_>,
+    ) -> Result<(), CacheError> {
         let mut work = Vec::new();
-        for slot in self.slots_in(placed.others) {
+        for slot in self.slots_in(placement.removal_mask) {
             let hash = slot.catalog().hash(key);
             slot.catalog().rules.purge_uploads(hash);
             // Use `Overdue` as the cause, because it flushes the journal without notifying observers.
@@ -194,23 +199,23 @@ impl Disks {
             work.push(slot.cache.engine().committer.commit(change, None));
         }
         run_concurrently(work).await?;
-        self.flush_drops(self.arrangement() & !placed.home.bit).await
+        self.flush_drops(self.arrangement() & !placement.home.bit).await
     }
 
     fn begin_spare(&self, home: &DiskSlot, object: &Object) -> Option<(&DiskSlot, UploadTicket)> {
         let key = &object.meta().key;
-        let other = self.next_in_rank(key, home)?;
-        let _placing = self.0.placing.lock();
+        let spare_disk = self.next_in_rank(key, home)?;
+        let _placement_guard = self.0.placement_lock.lock();
         let is_changing = home.catalog().rules.has_upload(object.description().hash);
         if is_changing || self.claimant_mask(key) != home.bit {
             return None;
         }
         // Register the upload before checking for purges, so that no purge is missed. A later purge applies to the upload, and a finished
         // purge makes `is_current` fail.
-        let upload = other.catalog().rules.begin_upload(other.catalog().hash(key));
+        let upload = spare_disk.catalog().rules.begin_upload(spare_disk.catalog().hash(key));
         let is_current =
             !self.0.purges.covers(object.meta()) && home.cache.is_current(&object.known());
-        is_current.then_some((other, upload))
+        is_current.then_some((spare_disk, upload))
     }
 
     fn next_in_rank(&self, key: &str, home: &DiskSlot) -> Option<&DiskSlot> {
@@ -218,9 +223,9 @@ impl Disks {
         self.highest_ranked(key, self.active().filter(|slot| self.rank(key, slot) < rank))
     }
 
-    /// Finds the disk whose index has the key of `known`, a previously opened object. Does not check whether the object was purged, because
+    /// Finds the disk whose index has the key of `saved_meta`, a previously opened object. Does not check whether the object was purged, because
     /// a disk's purge rules apply only to that disk's objects.
-    fn slot_of(&self, known: &Known) -> Option<&DiskSlot> {
-        self.active().find(|slot| slot.catalog().index.find(known.0.hash).is_some())
+    fn slot_of(&self, saved_meta: &Known) -> Option<&DiskSlot> {
+        self.active().find(|slot| slot.catalog().index.find(saved_meta.0.hash).is_some())
     }
 }

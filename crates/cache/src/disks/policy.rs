@@ -40,10 +40,11 @@ impl Default for DiskPolicy {
     }
 }
 
-fn spare_unchanged_keeps(earlier: &[Keep], present: &[Keep]) -> SpareTest {
-    let notes: HashMap<_, _> = earlier.iter().map(|keep| (&keep.name, &keep.note)).collect();
-    let same = present.iter().filter(|keep| notes.get(&keep.name) == Some(&&keep.note));
+fn spare_unchanged_keeps(old_keeps: &[Keep], current_keeps: &[Keep]) -> SpareTest {
+    let notes: HashMap<_, _> = old_keeps.iter().map(|keep| (&keep.name, &keep.note)).collect();
+    let unchanged_keeps =
+        current_keeps.iter().filter(|keep| notes.get(&keep.name) == Some(&&keep.note));
     let stems: HashSet<_> =
-        same.flat_map(|keep| &keep.stems).map(|declared| declared.stem.clone()).collect();
+        unchanged_keeps.flat_map(|keep| &keep.stems).map(|entry| entry.stem.clone()).collect();
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
 }

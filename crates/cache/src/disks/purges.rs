@@ -11,28 +11,28 @@ use crate::scope::Purge;
 /// The purges under way, with one entry for each waiting caller.
 #[derive(Debug, Default)]
 pub(super) struct PendingPurges {
-    under_way: Mutex<Vec<UnderWay>>,
-    next_number: AtomicU64,
+    in_progress: Mutex<Vec<UnderWay>>,
+    next_id: AtomicU64,
 }
 
 #[derive(Debug)]
 struct UnderWay {
-    number: u64,
-    what: Purge,
+    id: u64,
+    scope: Purge,
     /// The IDs of the disks that have not applied the purge yet.
-    sources: Vec<u64>,
+    pending_disks: Vec<u64>,
 }
 
 /// A guard that counts a purge as under way until it is dropped.
 pub(super) struct PurgeGuard<'a> {
     purges: &'a PendingPurges,
-    number: u64,
+    id: u64,
 }
 
 /// Forwards one disk's events to the shared observer. A purge is forwarded only by the last disk that applies it.
 #[derive(Debug)]
 struct DiskObserver {
-    source: u64,
+    observer_id: u64,
     purges: Arc<PendingPurges>,
     observer: Arc<dyn Observer>,
 }
@@ -43,19 +43,19 @@ impl PendingPurges {
         self: &Arc<Self>,
         observer: Arc<dyn Observer>,
     ) -> (Arc<dyn Observer>, u64) {
-        let source = self.next_number.fetch_add(1, Ordering::Relaxed);
-        (Arc::new(DiskObserver { source, purges: self.clone(), observer }), source)
+        let observer_id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        (Arc::new(DiskObserver { observer_id, purges: self.clone(), observer }), observer_id)
     }
 
-    pub(super) fn begin(&self, what: Purge, sources: Vec<u64>) -> PurgeGuard<'_> {
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        self.under_way.lock().push(UnderWay { number, what, sources });
-        PurgeGuard { purges: self, number }
+    pub(super) fn begin(&self, scope: Purge, pending_disks: Vec<u64>) -> PurgeGuard<'_> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        self.in_progress.lock().push(UnderWay { id, scope, pending_disks });
+        PurgeGuard { purges: self, id }
     }
 
     /// Whether a purge in progress matches the object described by `meta`.
     pub(super) fn covers(&self, meta: &ObjectMeta) -> bool {
-        self.under_way.lock().iter().any(|purge| match &purge.what {
+        self.in_progress.lock().iter().any(|purge| match &purge.scope {
             Purge::Key(key) => meta.key == *key,
             Purge::Prefix(prefix) => meta.key.starts_with(prefix),
             Purge::Tag(tag) => meta.tags.contains(tag),
@@ -63,23 +63,23 @@ impl PendingPurges {
         })
     }
 
-    /// Records that the disk `source` has applied the purge `what`. Returns `true` if it was the last disk to do so, or if the purge is no
+    /// Records that the disk `observer_id` has applied the purge `scope`. Returns `true` if it was the last disk to do so, or if the purge is no
     /// longer tracked because its caller stopped waiting.
-    fn mark_applied(&self, source: u64, what: &Purge) -> bool {
-        let mut under_way = self.under_way.lock();
-        let found = under_way
+    fn mark_applied(&self, observer_id: u64, scope: &Purge) -> bool {
+        let mut in_progress = self.in_progress.lock();
+        let entry = in_progress
             .iter_mut()
-            .find(|purge| purge.what == *what && purge.sources.contains(&source));
-        found.is_none_or(|purge| {
-            purge.sources.retain(|other| *other != source);
-            purge.sources.is_empty()
+            .find(|purge| purge.scope == *scope && purge.pending_disks.contains(&observer_id));
+        entry.is_none_or(|purge| {
+            purge.pending_disks.retain(|other| *other != observer_id);
+            purge.pending_disks.is_empty()
         })
     }
 }
 
 impl Drop for PurgeGuard<'_> {
     fn drop(&mut self) {
-        self.purges.under_way.lock().retain(|purge| purge.number != self.number);
+        self.purges.in_progress.lock().retain(|purge| purge.id != self.id);
     }
 }
 
@@ -88,13 +88,13 @@ impl Observer for DiskObserver {
         self.observer.stored(key, meta);
     }
 
-    fn removed(&self, key: &str, why: Removal) {
-        self.observer.removed(key, why);
+    fn removed(&self, key: &str, reason: Removal) {
+        self.observer.removed(key, reason);
     }
 
-    fn purged(&self, what: &Purge) {
-        if self.purges.mark_applied(self.source, what) {
-            self.observer.purged(what);
+    fn purged(&self, scope: &Purge) {
+        if self.purges.mark_applied(self.observer_id, scope) {
+            self.observer.purged(scope);
         }
     }
 }

@@ -29,29 +29,32 @@ impl JoinContext<'_> {
     pub(super) async fn prepare_returning(
         &self,
         mut disk: FoundDisk,
-        others: Vec<&DiskSlot>,
+        other_disks: Vec<&DiskSlot>,
     ) -> Result<(FoundDisk, Vec<String>), CacheError> {
         if !disk.has_keeps() {
             return Ok((disk.reformat(self.purges, self.policy).await?, Vec::new()));
         }
         let is_spared = (self.policy.spared)(&read_keeps(vec![&disk.slot]).await?, self.keeps);
-        let spared = Arc::new(Mutex::new(Vec::new()));
-        let noted = spared.clone();
-        let note = move |key: &str, tags: &[&str]| {
-            is_spared(key, tags).then(|| noted.lock().push(key.to_owned())).is_some()
+        let spared_keys = Arc::new(Mutex::new(Vec::new()));
+        let shared_keys = spared_keys.clone();
+        let spare_and_record = move |key: &str, tags: &[&str]| {
+            is_spared(key, tags).then(|| shared_keys.lock().push(key.to_owned())).is_some()
         };
-        disk.slot.cache.retain("the node has run without the disk", Arc::new(note)).await?;
-        let spared = std::mem::take(&mut *spared.lock());
+        disk.slot
+            .cache
+            .retain("the node has run without the disk", Arc::new(spare_and_record))
+            .await?;
+        let spared_keys = std::mem::take(&mut *spared_keys.lock());
         let mut keys = Vec::new();
-        let mut replaced = Vec::new();
-        for key in spared {
-            if supersede_older_copies(&disk.slot, &others, &key, self.policy).await? {
+        let mut replaced_keys = Vec::new();
+        for key in spared_keys {
+            if supersede_older_copies(&disk.slot, &other_disks, &key, self.policy).await? {
                 keys.push(key);
             } else {
-                replaced.push(key);
+                replaced_keys.push(key);
             }
         }
-        disk.slot.cache.discard(&replaced).await?;
+        disk.slot.cache.discard(&replaced_keys).await?;
         disk.slot.cache.sync().await?;
         disk.slot.id = getrandom::u64().map_err(|_| CacheError::Closed)?.max(1);
         Ok((disk, keys))
@@ -67,9 +70,10 @@ impl JoinContext<'_> {
                 .await?
                 .is_some_and(|stored| stored.is_same(keep))
             {
-                let unbounded = stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
+                let unlimited_bytes =
+                    stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
                 let disk_keep =
-                    DiskCharge::measure(slot, &unbounded).await?.applied_to(keep.clone());
+                    DiskCharge::measure(slot, &unlimited_bytes).await?.applied_to(keep.clone());
                 slot.cache.keep_with_limit(disk_keep, u64::MAX).await?;
             }
         }
@@ -97,18 +101,18 @@ pub(super) async fn read_keeps(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, Cache
     Ok(keeps.into_values().collect())
 }
 
-/// Returns whether `slot` has a newer version of `key` than all `others`. Removes the older versions that it finds on `others`, such as
+/// Returns whether `slot` has a newer version of `key` than all `other_disks`. Removes the older versions that it finds on `other_disks`, such as
 /// backup copies or leftovers on another returning disk.
 async fn supersede_older_copies(
     slot: &DiskSlot,
-    others: &[&DiskSlot],
+    other_disks: &[&DiskSlot],
     key: &str,
     policy: DiskPolicy,
 ) -> Result<bool, CacheError> {
-    for other in others {
-        let hash = other.catalog().hash(key);
-        let Some(location) = other.catalog().index.find(hash) else { continue };
-        if recency(other, key, policy).await? >= recency(slot, key, policy).await? {
+    for other_disk in other_disks {
+        let hash = other_disk.catalog().hash(key);
+        let Some(location) = other_disk.catalog().index.find(hash) else { continue };
+        if recency(other_disk, key, policy).await? >= recency(slot, key, policy).await? {
             return Ok(false);
         }
         let removal = IndexChange::Remove {
@@ -116,7 +120,7 @@ async fn supersede_older_copies(
             current: ExpectedExtent::Is(Some(location)),
             why: RemovalCause::Overdue,
         };
-        if !other.cache.engine().committer.commit(removal, None).await?.applied {
+        if !other_disk.cache.engine().committer.commit(removal, None).await?.applied {
             return Ok(false);
         }
     }

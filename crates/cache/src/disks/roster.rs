@@ -54,21 +54,21 @@ impl Roster {
     /// Reads the list of member disks from a disk's superblock. Returns `None` if the disk has never been part of a multi-disk cache.
     /// Blocks.
     pub(super) fn read(cache: &RawDiskCache) -> Result<Option<Self>, CacheError> {
-        let read = read_superblock(cache).and_then(|superblock| {
+        let result = read_superblock(cache).and_then(|superblock| {
             let bytes = Some(superblock.roster).filter(|bytes| !bytes.is_empty());
             bytes.map(|bytes| Self::decode(&bytes).map_err(io::Error::other)).transpose()
         });
-        read.map_err(|source| cache.io_error("reading the list of disks", source))
+        result.map_err(|source| cache.io_error("reading the list of disks", source))
     }
 
     /// Durably writes this list of member disks to the superblock of `cache`. Blocks.
     pub(super) fn write(&self, cache: &RawDiskCache) -> Result<(), CacheError> {
         let disk = &cache.engine().disk;
-        let written = read_superblock(cache).and_then(|superblock| {
+        let result = read_superblock(cache).and_then(|superblock| {
             let superblock = Superblock { roster: self.encode(), ..superblock };
             write_superblock(&*disk.device, &superblock, &disk.memory.short)
         });
-        written.map_err(|source| cache.io_error("writing the list of disks", source))
+        result.map_err(|source| cache.io_error("writing the list of disks", source))
     }
 
     /// Reads the copy of the disk list that [`Self::write_file`] wrote. Blocks.
@@ -91,14 +91,14 @@ impl Roster {
     pub(super) fn write_file(&self, path: &Path) -> io::Result<()> {
         let path = std::path::absolute(path)?;
         let folder = path.parent().unwrap_or(&path);
-        let new = path.with_extension("new");
+        let temp_path = path.with_extension("new");
         if !folder.exists() {
             std::fs::create_dir(folder)?;
         }
-        let mut file = std::fs::File::create(&new)?;
+        let mut file = std::fs::File::create(&temp_path)?;
         file.write_all(&Self { secret: self.checksum(), ..self.clone() }.encode())?;
         file.sync_all()?;
-        std::fs::rename(&new, &path)?;
+        std::fs::rename(&temp_path, &path)?;
         path.ancestors().skip(1).take(2).try_for_each(crate::sys::file::sync_folder)
     }
 
@@ -129,15 +129,16 @@ impl Roster {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        let mut r = FieldReader::new(bytes, "the list of disks");
-        let secret = r.array()?;
-        let mut list = || -> Result<Vec<u64>, FormatError> {
-            let len = r.u16()?;
-            (0..len).map(|_| r.u64()).collect()
+        let mut reader = FieldReader::new(bytes, "the list of disks");
+        let secret = reader.array()?;
+        let mut read_list = || -> Result<Vec<u64>, FormatError> {
+            let len = reader.u16()?;
+            (0..len).map(|_| reader.u64()).collect()
         };
-        let members = list()?;
-        let departed = list()?;
-        let (disk_id, kept_until_ms) = if r.is_empty() { (0, 0) } else { (r.u64()?, r.u64()?) };
+        let members = read_list()?;
+        let departed = read_list()?;
+        let (disk_id, kept_until_ms) =
+            if reader.is_empty() { (0, 0) } else { (reader.u64()?, reader.u64()?) };
         Ok(Self {
             secret,
             members,
@@ -159,14 +160,14 @@ fn add_new<'a>(list: &mut Vec<u64>, ids: impl IntoIterator<Item = &'a u64>) {
 /// Reads the first undamaged copy of the superblock. The first copy is written first, so it is never the older one.
 fn read_superblock(cache: &RawDiskCache) -> io::Result<Superblock> {
     let disk = &cache.engine().disk;
-    let read = |offset: u64| {
+    let read_copy = |offset: u64| {
         let mut buffer = disk.short_buffer(BLOCK_BYTES).map_err(io::Error::other)?;
         buffer.set_len(BLOCK_BYTES).map_err(io::Error::other)?;
         disk.device.read_direct(&mut [IoSliceMut::new(&mut buffer[..])], offset)?;
         let block = buffer.first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
         Superblock::decode(block).map_err(io::Error::other)
     };
-    read(0).or_else(|_| read(BLOCK_BYTES as u64))
+    read_copy(0).or_else(|_| read_copy(BLOCK_BYTES as u64))
 }
 
 #[cfg(test)]

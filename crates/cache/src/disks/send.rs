@@ -16,7 +16,7 @@ impl Disks {
     #[inline]
     pub fn is_mapped(&self, slice: &[u8]) -> bool {
         match self.single_disk() {
-            Some(only) => only.locate(slice).is_some(),
+            Some(disk) => disk.locate(slice).is_some(),
             None => self.opened().any(|slot| slot.cache.locate(slice).is_some()),
         }
     }
@@ -32,22 +32,24 @@ impl Disks {
         object: Option<&Object>,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        way: ReadPath,
+        read_path: ReadPath,
     ) -> io::Result<SendOutcome> {
-        if let Some(only) = self.single_disk() {
-            return only.send_verified(object, socket, slices, way);
+        if let Some(disk) = self.single_disk() {
+            return disk.send_verified(object, socket, slices, read_path);
         }
-        let all = slices.iter().enumerate();
-        let mut stored = all.filter_map(|(at, slice)| Some((at, self.slot_containing(slice)?)));
-        let Some((_, slot)) = stored.next() else {
-            return self.first().send_verified(None, socket, slices, way);
+        let indexed_slices = slices.iter().enumerate();
+        let mut mapped_slices =
+            indexed_slices.filter_map(|(index, slice)| Some((index, self.slot_containing(slice)?)));
+        let Some((_, slot)) = mapped_slices.next() else {
+            return self.first().send_verified(None, socket, slices, read_path);
         };
         // Stop before the first slice that belongs to a different disk. This disk would mistake that slice for ordinary memory, and send it
         // unverified.
-        let end =
-            stored.find(|(_, other)| other.bit != slot.bit).map_or(slices.len(), |entry| entry.0);
+        let end = mapped_slices
+            .find(|(_, other)| other.bit != slot.bit)
+            .map_or(slices.len(), |entry| entry.0);
         let object = object.filter(|object| slot.has_opened(object));
-        slot.cache.send_verified(object, socket, &slices[..end], way)
+        slot.cache.send_verified(object, socket, &slices[..end], read_path)
     }
 
     /// Copies and verifies a memory-mapped `slice`; may return only a prefix. The slice must belong to `object`, or to an object registered
@@ -57,11 +59,11 @@ impl Disks {
         object: Option<Object>,
         slice: &[u8],
     ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
-        let found = self.opened().find_map(|slot| Some((slot, slot.cache.locate(slice)?)));
-        let copying = found.map(|(slot, range)| {
+        let location = self.opened().find_map(|slot| Some((slot, slot.cache.locate(slice)?)));
+        let copy_future = location.map(|(slot, range)| {
             slot.cache.copy_mapped(object.filter(|object| slot.has_opened(object)), range)
         });
-        async move { copying.ok_or(CacheError::Closed)?.await }
+        async move { copy_future.ok_or(CacheError::Closed)?.await }
     }
 
     /// Returns the zero-copy manager of `object`'s disk, or of the first disk for `None`. That manager chooses how the object is sent, so

@@ -35,28 +35,28 @@ pub(super) struct DiskSetState {
     first: DiskSlot,
     /// All disks except the first. A disk stays here after it is taken out of service, because a connection may still be sending its
     /// memory-mapped bytes.
-    further: Box<[OnceLock<DiskSlot>]>,
-    is_several: AtomicBool,
+    other_slots: Box<[OnceLock<DiskSlot>]>,
+    has_several_disks: AtomicBool,
     /// The bit mask of the disks in use.
-    active: AtomicU64,
+    active_mask: AtomicU64,
     pub(super) rank: DiskRankFn,
     pub(super) policy: DiskPolicy,
     /// Held while a disk is chosen for a key and the upload is registered there, so that concurrent writers of the key choose the same
     /// disk.
-    pub(super) placing: Mutex<()>,
+    pub(super) placement_lock: Mutex<()>,
     pub(super) purges: Arc<PendingPurges>,
     pub(super) watch: DiskWatch,
     pub(super) secret: [u8; 16],
     /// The list of current and former member disks. Locked while a disk joins or leaves.
     pub(super) roster: tokio::sync::Mutex<Roster>,
     /// Serializes changes to `Keep` records (exemptions from eviction), because each change must be applied to every disk.
-    pub(super) keeping: tokio::sync::Mutex<()>,
+    pub(super) keeps_lock: tokio::sync::Mutex<()>,
     /// The path of a file with an extra copy of the list of member disks.
-    pub(super) witness: Option<PathBuf>,
+    pub(super) roster_path: Option<PathBuf>,
     /// The path and error message of each disk that could not be opened or was taken out of service.
-    pub(super) absent: Mutex<Vec<(PathBuf, String)>>,
+    pub(super) absent_disks: Mutex<Vec<(PathBuf, String)>>,
     /// The size of the in-memory body cache that all disks share, in bytes. `None`: the default.
-    pub(super) memory: Mutex<Option<u64>>,
+    pub(super) memory_setting: Mutex<Option<u64>>,
 }
 
 /// A token for detecting changes to the contents of [`Disks`]. It changes with each store, removal, eviction and purge, but not when an
@@ -64,8 +64,8 @@ pub(super) struct DiskSetState {
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheRevision {
-    arrangement: u64,
-    changes: u64,
+    active_mask: u64,
+    change_count: u64,
 }
 
 /// An open disk.
@@ -79,10 +79,10 @@ pub(super) struct DiskSlot {
     /// The single bit that represents this disk in a bit mask of disks.
     pub(super) bit: u64,
     /// The disk's ID in [`PendingPurges`], which tracks the disks that have yet to apply a purge.
-    pub(super) source: u64,
+    pub(super) observer_id: u64,
     /// Serializes writes of the membership list to this disk. The blocking write holds the lock itself, because it may continue after its
     /// caller has timed out.
-    pub(super) recording: Arc<tokio::sync::Mutex<()>>,
+    pub(super) roster_write_lock: Arc<tokio::sync::Mutex<()>>,
     /// The number of dropped objects ([`Self::drop_count`]) as of the last [`Self::flush`]. If the current number is higher, another flush
     /// is needed.
     pub(super) flushed_drops: AtomicU64,
@@ -117,7 +117,7 @@ impl Disks {
     #[inline]
     pub fn disk_of(&self, key: &str) -> &RawDiskCache {
         match self.single_disk() {
-            Some(only) => only,
+            Some(disk) => disk,
             None => &self.home_disk(key, self.holder_mask(key)).cache,
         }
     }
@@ -126,12 +126,12 @@ impl Disks {
     /// and it would otherwise be evicted.
     #[inline]
     pub fn disk_to_read(&self, key: &str) -> &RawDiskCache {
-        if let Some(only) = self.single_disk() {
-            return only;
+        if let Some(disk) = self.single_disk() {
+            return disk;
         }
-        let holders = self.holder_mask(key);
-        let home = self.home_disk(key, holders);
-        for catalog in self.slots_in(holders & !home.bit).map(DiskSlot::catalog) {
+        let holder_mask = self.holder_mask(key);
+        let home = self.home_disk(key, holder_mask);
+        for catalog in self.slots_in(holder_mask & !home.bit).map(DiskSlot::catalog) {
             let hash = catalog.hash(key);
             if let Some(location) = catalog.index.find(hash) {
                 catalog.index.touch(hash, location);
@@ -147,19 +147,19 @@ impl Disks {
 
     /// Returns the bit mask of the disks in use, which changes whenever a disk joins or leaves. Bit 0 is the first disk.
     pub fn arrangement(&self) -> u64 {
-        self.0.active.load(Ordering::SeqCst)
+        self.0.active_mask.load(Ordering::SeqCst)
     }
 
     /// Returns a value that changes with each store, removal, eviction and purge. To detect changes reliably, call this before reading the
     /// objects. Takes no lock.
     pub fn revision(&self) -> CacheRevision {
-        let arrangement = self.arrangement();
-        let changes = self.active().map(|slot| {
+        let active_mask = self.arrangement();
+        let change_counts = self.active().map(|slot| {
             let catalog = slot.catalog();
-            let of_keys = slot.cache.engine().listing.keys.changes();
-            catalog.index.changes() + catalog.rules.changes() + of_keys
+            let key_changes = slot.cache.engine().listing.key_index.changes();
+            catalog.index.changes() + catalog.rules.changes() + key_changes
         });
-        CacheRevision { arrangement, changes: changes.sum() }
+        CacheRevision { active_mask, change_count: change_counts.sum() }
     }
 
     /// Whether the cache has exactly one disk, and no record of any former disk.
@@ -187,26 +187,26 @@ impl Disks {
         first: DiskSlot,
         roster: Roster,
         purges: Arc<PendingPurges>,
-        witness: Option<PathBuf>,
+        roster_path: Option<PathBuf>,
         rank: DiskRankFn,
         policy: DiskPolicy,
     ) -> Self {
         let disks = Self(Arc::new(DiskSetState {
-            active: first.bit.into(),
+            active_mask: first.bit.into(),
             first,
-            further: (1..MAX_DISKS).map(|_| OnceLock::new()).collect(),
-            is_several: false.into(),
+            other_slots: (1..MAX_DISKS).map(|_| OnceLock::new()).collect(),
+            has_several_disks: false.into(),
             rank,
             policy,
-            placing: Mutex::default(),
+            placement_lock: Mutex::default(),
             purges,
             watch: DiskWatch::default(),
             secret: roster.secret,
             roster: roster.into(),
-            keeping: tokio::sync::Mutex::default(),
-            witness,
-            absent: Mutex::default(),
-            memory: Mutex::new(Some(0)),
+            keeps_lock: tokio::sync::Mutex::default(),
+            roster_path,
+            absent_disks: Mutex::default(),
+            memory_setting: Mutex::new(Some(0)),
         }));
         disks.watch_active();
         disks
@@ -215,18 +215,18 @@ impl Disks {
     /// Puts a disk into service. Must not be called concurrently. The caller must check that fewer than [`MAX_DISKS`] disks have been
     /// opened.
     pub(super) fn join(&self, mut slot: DiskSlot) {
-        let number = self.opened().count();
-        let Some(place) = self.0.further.get(number - 1) else { return };
-        slot.bit = 1 << number;
-        let bit = place.get_or_init(|| slot).bit;
-        self.0.is_several.store(true, Ordering::SeqCst);
-        self.0.active.fetch_or(bit, Ordering::SeqCst);
+        let index = self.opened().count();
+        let Some(cell) = self.0.other_slots.get(index - 1) else { return };
+        slot.bit = 1 << index;
+        let bit = cell.get_or_init(|| slot).bit;
+        self.0.has_several_disks.store(true, Ordering::SeqCst);
+        self.0.active_mask.fetch_or(bit, Ordering::SeqCst);
         self.watch_active();
     }
 
     /// Takes the disks in the bit mask `mask` out of service. At least one other disk must remain in use.
     pub(super) fn leave(&self, mask: u64) {
-        self.0.active.fetch_and(!mask, Ordering::SeqCst);
+        self.0.active_mask.fetch_and(!mask, Ordering::SeqCst);
         self.watch_active();
     }
 
@@ -237,12 +237,16 @@ impl Disks {
     /// Returns the only disk, or `None` if a second disk has joined since the cache was opened.
     #[inline]
     pub(super) fn single_disk(&self) -> Option<&RawDiskCache> {
-        if self.0.is_several.load(Ordering::SeqCst) { None } else { Some(&self.0.first.cache) }
+        if self.0.has_several_disks.load(Ordering::SeqCst) {
+            None
+        } else {
+            Some(&self.0.first.cache)
+        }
     }
 
     /// Iterates over all opened disks, including disks that were taken out of service.
     pub(super) fn opened(&self) -> impl Iterator<Item = &DiskSlot> {
-        std::iter::once(&self.0.first).chain(self.0.further.iter().map_while(OnceLock::get))
+        std::iter::once(&self.0.first).chain(self.0.other_slots.iter().map_while(OnceLock::get))
     }
 
     pub(super) fn slots_in(&self, mask: u64) -> impl Iterator<Item = &DiskSlot> {
@@ -263,14 +267,14 @@ impl Disks {
         self.mask_where(|catalog| catalog.has_object_or_upload(catalog.hash(key)))
     }
 
-    fn mask_where(&self, test: impl Fn(&Catalog) -> bool) -> u64 {
-        self.active().filter(|slot| test(slot.catalog())).fold(0, |mask, slot| mask | slot.bit)
+    fn mask_where(&self, predicate: impl Fn(&Catalog) -> bool) -> u64 {
+        self.active().filter(|slot| predicate(slot.catalog())).fold(0, |mask, slot| mask | slot.bit)
     }
 
-    /// Returns the disk with the highest placement score for `key` among the bit mask `holders`. If `holders` is 0, chooses among all disks
+    /// Returns the disk with the highest placement score for `key` among the bit mask `holder_mask`. If `holder_mask` is 0, chooses among all disks
     /// in use.
-    pub(super) fn home_disk(&self, key: &str, holders: u64) -> &DiskSlot {
-        let mask = if holders == 0 { self.arrangement() } else { holders };
+    pub(super) fn home_disk(&self, key: &str, holder_mask: u64) -> &DiskSlot {
+        let mask = if holder_mask == 0 { self.arrangement() } else { holder_mask };
         let mut slots = self.slots_in(mask);
         let home =
             if mask.is_power_of_two() { slots.next() } else { self.highest_ranked(key, slots) };
@@ -292,7 +296,7 @@ impl Disks {
 }
 
 impl DiskSlot {
-    pub(super) fn new(cache: RawDiskCache, source: u64) -> Self {
+    pub(super) fn new(cache: RawDiskCache, observer_id: u64) -> Self {
         // Derive the seed from a string that cannot be a key, because it contains NUL. The seed then reveals no real key's hash.
         let seed = cache.engine().catalog.hash("\0disk");
         Self {
@@ -300,8 +304,8 @@ impl DiskSlot {
             id: seed,
             cache,
             bit: 1,
-            source,
-            recording: Arc::default(),
+            observer_id,
+            roster_write_lock: Arc::default(),
             flushed_drops: 0.into(),
             flushed_errors: 0.into(),
             failed_checks: 0.into(),
@@ -330,7 +334,7 @@ impl DiskSlot {
         };
         table
             .covering_stem(&catalog.secret, key)
-            .and_then(|cover| table.declared_size(cover.stem))
+            .and_then(|cover| table.declared_size(cover.stem_hash))
             .unwrap_or(0)
     }
 

@@ -50,14 +50,14 @@ impl Disks {
         self.sum(RawDiskCache::largest_possible)
     }
 
-    pub fn bytes_hit_within(&self, time: Duration) -> u64 {
-        self.sum(|disk| disk.bytes_hit_within(time))
+    pub fn bytes_hit_within(&self, period: Duration) -> u64 {
+        self.sum(|disk| disk.bytes_hit_within(period))
     }
 
     /// Returns the combined properties of the disks in use. Capacities and index sizes are summed, and `max_object` is the minimum. An I/O
     /// feature is reported only if every disk has it.
     pub fn info(&self) -> CacheInfo {
-        let all = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, info| {
+        let combined_info = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, info| {
             add!(sum, info: capacity, regions, index_slots, index_bytes, index_limit, recovered_objects);
             sum.direct &= info.direct;
             sum.mapped &= info.mapped;
@@ -67,16 +67,16 @@ impl Disks {
             sum.recovery_us = sum.recovery_us.max(info.recovery_us);
             sum
         });
-        all.unwrap_or_else(|| self.first().info().clone())
+        combined_info.unwrap_or_else(|| self.first().info().clone())
     }
 
     /// Returns the summed statistics of all disks. Event counters include disks that were taken out of service, so that they never
     /// decrease.
     pub fn stats(&self) -> CacheStats {
-        let active = self.arrangement();
+        let active_mask = self.arrangement();
         self.opened().fold(CacheStats::default(), |mut sum, slot| {
             let stats = slot.cache.stats();
-            if slot.bit & active != 0 {
+            if slot.bit & active_mask != 0 {
                 add!(sum, stats: objects, bytes, capacity);
             }
             add!(sum, stats: hits, misses, stores, removes, purged, evictions, index_evictions, expired, reinsertions);
@@ -101,21 +101,21 @@ impl Disks {
     /// Sets the size of the in-memory body cache that the disks share. `None` selects a default, which is recomputed whenever a disk joins
     /// or leaves.
     pub fn set_memory(&self, bytes: Option<u64>) {
-        *self.0.memory.lock() = bytes;
+        *self.0.memory_setting.lock() = bytes;
         self.apply_memory_setting();
     }
 
     /// Returns a report for each disk, listing the disks in use first. A disk is reported as stalled if an operation has been pending for
-    /// `stall`.
-    pub fn reports(&self, stall: Duration) -> Vec<DiskReport> {
-        let in_use = self.active().map(|slot| DiskReport {
+    /// `stall_timeout`.
+    pub fn reports(&self, stall_timeout: Duration) -> Vec<DiskReport> {
+        let active_reports = self.active().map(|slot| DiskReport {
             path: slot.path().to_owned(),
             fault: None,
             presence: *slot.presence.lock(),
-            is_stalled: slot.cache.disk_watch().is_stalled(stall),
+            is_stalled: slot.cache.disk_watch().is_stalled(stall_timeout),
             stats: slot.cache.stats(),
         });
-        let absent = self.0.absent.lock().clone();
+        let absent = self.0.absent_disks.lock().clone();
         let absent = absent.into_iter().map(|(path, fault)| DiskReport {
             path,
             fault: Some(fault),
@@ -123,22 +123,22 @@ impl Disks {
             is_stalled: false,
             stats: CacheStats::default(),
         });
-        in_use.chain(absent).collect()
+        active_reports.chain(absent).collect()
     }
 
     /// Checks whether each disk's cache file has been deleted, replaced or truncated. Calls `note(path, previous, current)` with each
     /// result.
     pub async fn look_for_files(
         &self,
-        note: fn(&std::path::Path, Presence, Presence),
+        report: fn(&std::path::Path, Presence, Presence),
     ) -> Result<(), CacheError> {
         let slots: Vec<&DiskSlot> = self.active().collect();
         let mut outcome = Ok(());
         for slot in slots {
             match slot.cache.presence().await {
-                Ok(now) => {
-                    let before = std::mem::replace(&mut *slot.presence.lock(), now);
-                    note(slot.path(), before, now);
+                Ok(current) => {
+                    let previous = std::mem::replace(&mut *slot.presence.lock(), current);
+                    report(slot.path(), previous, current);
                 }
                 Err(error) => outcome = Err(error),
             }
@@ -147,15 +147,15 @@ impl Disks {
     }
 
     pub(super) fn apply_memory_setting(&self) {
-        let setting = self.0.memory.lock();
+        let setting = self.0.memory_setting.lock();
         let default = || suggested_memory(self.sum(RawDiskCache::size_for_frames));
         self.first().set_memory(setting.unwrap_or_else(default));
     }
 
-    pub(super) fn sum(&self, of: impl Fn(&RawDiskCache) -> u64) -> u64 {
+    pub(super) fn sum(&self, value_of: impl Fn(&RawDiskCache) -> u64) -> u64 {
         match self.single_disk() {
-            Some(only) => of(only),
-            None => self.each().map(of).sum(),
+            Some(disk) => value_of(disk),
+            None => self.each().map(value_of).sum(),
         }
     }
 }

@@ -8,29 +8,29 @@ use crate::meta::ObjectMeta;
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct DiskWalk {
-    walks: Vec<ObjectIter>,
+    iterators: Vec<ObjectIter>,
     cursor: u64,
 }
 
 impl DiskWalk {
-    pub(super) fn new(walks: Vec<ObjectIter>, cursor: u64) -> Self {
-        Self { walks, cursor }
+    pub(super) fn new(iterators: Vec<ObjectIter>, cursor: u64) -> Self {
+        Self { iterators, cursor }
     }
 
     /// Returns the next object's metadata, or `None` once all disks are exhausted.
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
         loop {
-            let Some(first) = self.lowest_hash_walk() else {
-                self.cursor = self.walks.first().map_or(self.cursor, ObjectIter::cursor);
+            let Some(index) = self.lowest_hash_walk() else {
+                self.cursor = self.iterators.first().map_or(self.cursor, ObjectIter::cursor);
                 return None;
             };
-            let walk = &mut self.walks[first];
-            let (found, has_passed) = walk.step().await;
-            if has_passed {
-                self.cursor = walk.cursor();
+            let iterator = &mut self.iterators[index];
+            let (item, has_advanced) = iterator.step().await;
+            if has_advanced {
+                self.cursor = iterator.cursor();
             }
-            if found.is_some() {
-                return found;
+            if item.is_some() {
+                return item;
             }
         }
     }
@@ -42,7 +42,10 @@ impl DiskWalk {
 
     /// Returns the index in `walks` of the iterator whose next key hash is lowest, or `None` if all iterators are exhausted.
     fn lowest_hash_walk(&mut self) -> Option<usize> {
-        let next = self.walks.iter_mut().enumerate();
-        next.filter_map(|(at, walk)| Some((walk.next_hash()?, at))).min().map(|(_, at)| at)
+        let iterators = self.iterators.iter_mut().enumerate();
+        iterators
+            .filter_map(|(index, iterator)| Some((iterator.next_hash()?, index)))
+            .min()
+            .map(|(_, index)| index)
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct CommitOutcome {
     /// Whether the change took effect.
     pub(crate) applied: bool,
     /// The key's location in the cache file before the change, if the key was in the index.
-    pub(crate) previous: Option<Location>,
+    pub(crate) previous_location: Option<Location>,
     /// The version of the new object, if an insert took effect.
     pub(crate) version: Option<Version>,
 }
@@ -83,12 +83,16 @@ impl IndexChange {
         }
     }
 
-    pub(super) fn outcome(&self, applied: bool, previous: Option<Location>) -> CommitOutcome {
+    pub(super) fn outcome(
+        &self,
+        applied: bool,
+        previous_location: Option<Location>,
+    ) -> CommitOutcome {
         let version = match self {
             Self::Insert { description, .. } if applied => Some(description.version),
             _ => None,
         };
-        CommitOutcome { applied, previous, version }
+        CommitOutcome { applied, previous_location, version }
     }
 }
 

@@ -33,31 +33,32 @@ const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 /// Runs the checkpoint thread, which saves the index periodically and on request. Returns once the journal is stopped.
 pub(crate) fn run(durable: &DurableState) {
-    let mut pause = CHECK_INTERVAL;
-    let mut rounds = 0;
-    while durable.committer.journal.wait_for_request(pause) {
-        pause = CHECK_INTERVAL;
-        if should_checkpoint(durable, &mut rounds)
+    let mut delay = CHECK_INTERVAL;
+    let mut skipped_rounds = 0;
+    while durable.committer.journal.wait_for_request(delay) {
+        delay = CHECK_INTERVAL;
+        if should_checkpoint(durable, &mut skipped_rounds)
             && let Err(error) = write(durable)
         {
-            pause = RETRY_DELAY;
+            delay = RETRY_DELAY;
             durable.catalog.counters.io_errors.add(1);
             tracing::error!(%error, "a checkpoint could not be written; the journal keeps all changes until another attempt succeeds");
         }
     }
 }
 
-/// Decides whether to write a checkpoint now. Updates `rounds`, the number of calls since the last checkpoint.
-fn should_checkpoint(durable: &DurableState, rounds: &mut u64) -> bool {
+/// Decides whether to write a checkpoint now. Updates `skipped_rounds`, the number of calls since the last checkpoint.
+fn should_checkpoint(durable: &DurableState, skipped_rounds: &mut u64) -> bool {
     let catalog = &durable.catalog;
     // A checkpoint may be needed even without new changes, because it also deletes the rules of completed purges.
     let is_needed = durable.committer.journal.needs_checkpoint()
         || !catalog.rules.swept_generations().is_empty();
     // Use counts are not journaled, so save them in an occasional checkpoint. If a crash lost them, a scan could evict the hot objects.
-    let may_save_marks = is_needed || *rounds >= catalog.index.len() / ENTRIES_PER_ROUND;
-    let is_wanted = may_save_marks && catalog.index.take_use_counts_changed() || is_needed;
-    *rounds = if is_wanted { 0 } else { *rounds + 1 };
-    is_wanted
+    let may_save_use_counts =
+        is_needed || *skipped_rounds >= catalog.index.len() / ENTRIES_PER_ROUND;
+    let should_write = may_save_use_counts && catalog.index.take_use_counts_changed() || is_needed;
+    *skipped_rounds = if should_write { 0 } else { *skipped_rounds + 1 };
+    should_write
 }
 
 /// Writes a checkpoint while the cache is in use, overwriting the older of the two stored checkpoints.
@@ -71,67 +72,68 @@ pub(crate) fn write_final(durable: &DurableState) -> io::Result<()> {
     write_with(durable, durable.catalog.orphans.may_have_orphans())
 }
 
-fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
-    let _alone = durable.checkpointing.lock();
+fn write_with(durable: &DurableState, may_have_orphans: bool) -> io::Result<()> {
+    let _checkpoint_guard = durable.checkpoint_lock.lock();
     let journal = &durable.committer.journal;
     let number = journal.next_checkpoint();
-    let start = journal.head();
+    let journal_start = journal.head();
     // Read the sorted key index's write counter before copying the main index. Objects stored after this point are in the journal.
-    let stored = durable.keys.stored();
-    let swept = durable.catalog.rules.swept_generations();
+    let key_write_count = durable.keys.stored();
+    let swept_generations = durable.catalog.rules.swept_generations();
     let (generation, rules) = durable.catalog.rules.snapshot();
-    let base = durable.disk.layout.checkpoint[usize::from(!number.is_multiple_of(2))];
+    let base_offset =
+        durable.disk.layout.checkpoint_offsets[usize::from(!number.is_multiple_of(2))];
     let failed_flushes = *durable.disk.failed_flushes.lock();
     let buffer = durable.disk.aligned_buffer(WRITE_BUFFER_BYTES)?;
-    let mut dump = Dump { durable, base, page: 0, number, buffer };
+    let mut writer = Dump { durable, base_offset, next_page: 0, checkpoint_number: number, buffer };
     let (segments, next_seq) = snapshot_segments(&durable.catalog.segments);
-    let count = u32::try_from(segments.len()).unwrap_or(u32::MAX);
+    let segment_count = u32::try_from(segments.len()).unwrap_or(u32::MAX);
     for page in segments.chunks(usize_of(SEGMENTS_PER_PAGE)) {
-        dump.put(|number, page_no| encode_segments(number, page_no, page))?;
+        writer.put(|number, page_no| encode_segments(number, page_no, page))?;
     }
-    let runs = split_rules_into_pages(&rules);
-    for run in &runs {
-        dump.put(|number, page_no| encode_rules(number, page_no, run))?;
+    let rule_pages = split_rules_into_pages(&rules);
+    for page_rules in &rule_pages {
+        writer.put(|number, page_no| encode_rules(number, page_no, page_rules))?;
     }
-    let entries = dump.put_index()?;
-    dump.flush()?;
+    let entry_count = writer.put_index()?;
+    writer.flush()?;
     durable.disk.flush_since(failed_flushes)?;
-    let head = CheckpointHeader {
+    let header = CheckpointHeader {
         epoch: journal.epoch,
         number,
-        journal_start: start,
+        journal_start,
         next_seq,
-        segments: count,
-        entries,
+        segment_count,
+        entry_count,
         generation,
-        rule_pages: u32::try_from(runs.len()).unwrap_or(u32::MAX),
-        stored,
-        searching,
+        rule_pages: u32::try_from(rule_pages.len()).unwrap_or(u32::MAX),
+        key_write_count,
+        may_have_orphans,
     };
-    write_block(durable, &head.encode(), base)?;
+    write_block(durable, &header.encode(), base_offset)?;
     durable.disk.flush_since(failed_flushes)?;
-    journal.mark_checkpointed(number, start);
+    journal.mark_checkpointed(number, journal_start);
     durable.keys.request_flush();
-    durable.catalog.rules.remove_rules(&swept);
+    durable.catalog.rules.remove_rules(&swept_generations);
     durable.catalog.counters.checkpoints.add(1);
     Ok(())
 }
 
 fn snapshot_segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
     let space = segments.space.lock();
-    let entry = |segment: &crate::segment::space::Segment| SegmentEntry {
-        first: segment.first,
-        regions: segment.regions,
+    let to_entry = |segment: &crate::segment::space::Segment| SegmentEntry {
+        first_region: segment.first_region,
+        regions: segment.region_count,
         seq: segment.seq,
-        age: segment.age,
+        age: segment.eviction_order,
         cursor: segment.cursor,
         kind: segment.kind.code(),
-        open: segment.open,
+        is_open: segment.is_open,
     };
     // Omit segments that are being freed. Their `SegmentFree` record may precede this checkpoint, in which case recovery would not replay
     // it.
-    let kept = space.map.segments().filter(|segment| !segment.freeing);
-    (kept.map(entry).collect(), space.map.next_seq())
+    let live_segments = space.map.segments().filter(|segment| !segment.is_freeing);
+    (live_segments.map(to_entry).collect(), space.map.next_seq())
 }
 
 /// The number of index entries in a full checkpoint page.
@@ -140,9 +142,9 @@ const FULL_PAGE_ENTRIES: usize = ENTRIES_PER_PAGE as usize;
 
 struct Dump<'a> {
     durable: &'a DurableState,
-    base: u64,
-    page: u64,
-    number: u64,
+    base_offset: u64,
+    next_page: u64,
+    checkpoint_number: u64,
     /// Encoded checkpoint pages that have not been written to the disk yet.
     buffer: PooledBuffer,
 }
@@ -152,21 +154,21 @@ impl Dump<'_> {
         &mut self,
         encode: impl Fn(u64, u64) -> [u8; crate::format::BLOCK_BYTES],
     ) -> io::Result<()> {
-        let block = encode(self.number, self.page);
-        self.page += 1;
-        if self.page >= u64::from(self.durable.disk.layout.checkpoint_blocks) {
+        let block = encode(self.checkpoint_number, self.next_page);
+        self.next_page += 1;
+        if self.next_page >= u64::from(self.durable.disk.layout.checkpoint_blocks) {
             return Err(io::Error::other("the checkpoint area is too small for the index"));
         }
-        let at = self.buffer.len();
-        self.buffer.set_len(at + block.len()).map_err(io::Error::other)?;
-        self.buffer[at..].copy_from_slice(&block);
+        let offset = self.buffer.len();
+        self.buffer.set_len(offset + block.len()).map_err(io::Error::other)?;
+        self.buffer[offset..].copy_from_slice(&block);
         if self.buffer.len() == WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         if !self.buffer.is_empty() {
             // Add one block for the checkpoint header, which precedes the first page.
-            let end = self.base + (self.page + 1) * BLOCK_BYTES;
+            let end = self.base_offset + (self.next_page + 1) * BLOCK_BYTES;
             self.durable.disk.device.write_at(&self.buffer, end - self.buffer.len() as u64)?;
         }
         self.buffer.set_len(0).map_err(io::Error::other)
@@ -175,24 +177,24 @@ impl Dump<'_> {
     fn put_index(&mut self) -> io::Result<u64> {
         let durable = self.durable;
         let mut entries: Vec<(u64, Location)> = Vec::new();
-        let mut total = 0;
+        let mut entry_count = 0;
         for shard in 0..durable.catalog.index.shards() {
             durable.catalog.index.copy_shard(shard, &mut entries);
             entries.retain(|(_, location)| !durable.catalog.is_stale(*location));
             // All pages but the last one must be full, because recovery relies on that.
-            let last = shard + 1 == durable.catalog.index.shards();
-            let whole = if last {
+            let is_last_shard = shard + 1 == durable.catalog.index.shards();
+            let writable_count = if is_last_shard {
                 entries.len()
             } else {
                 entries.len() / FULL_PAGE_ENTRIES * FULL_PAGE_ENTRIES
             };
-            for page in entries[..whole].chunks(FULL_PAGE_ENTRIES) {
+            for page in entries[..writable_count].chunks(FULL_PAGE_ENTRIES) {
                 self.put(|number, page_no| encode_entries(number, page_no, page))?;
-                total += page.len() as u64;
+                entry_count += page.len() as u64;
             }
-            entries.drain(..whole);
+            entries.drain(..writable_count);
         }
-        Ok(total)
+        Ok(entry_count)
     }
 }
 

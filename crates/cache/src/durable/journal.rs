@@ -16,16 +16,16 @@ pub(crate) struct ResumePoint {
     /// The number of the next journal block to write.
     pub(crate) head: u64,
     /// The oldest journal block needed to recover from either stored checkpoint.
-    pub(crate) from: u64,
+    pub(crate) oldest_needed_block: u64,
     /// The first block to replay after the newest checkpoint.
-    pub(crate) newest: u64,
+    pub(crate) replay_start: u64,
     /// The number of the newest checkpoint.
-    pub(crate) number: u64,
+    pub(crate) checkpoint_number: u64,
     /// Whether the existing journal cannot simply be continued, for example because an interrupted write left stray blocks after its end.
     /// If so, both checkpoints must be rewritten before the next journal write.
-    pub(crate) gap: bool,
+    pub(crate) has_gap: bool,
     /// Whether changes may be missing in the middle of the journal, so that no entry of the index can be trusted.
-    pub(crate) lost: bool,
+    pub(crate) has_lost_changes: bool,
 }
 
 /// Tracks the write position of the journal's ring buffer, and the blocks that checkpoints still need.
@@ -35,39 +35,39 @@ pub(crate) struct Journal {
     /// The next block to write; every block below it is applied to the index.
     head: AtomicU64,
     retention: Mutex<Retention>,
-    moved: Condvar,
+    retention_changed: Condvar,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Retention {
     /// The oldest journal block needed to recover from either stored checkpoint. Earlier blocks may be overwritten.
-    from: u64,
+    oldest_needed_block: u64,
     /// The first block to replay after the newest checkpoint.
-    newest: u64,
+    replay_start: u64,
     /// The number of the newest checkpoint.
-    number: u64,
+    checkpoint_number: u64,
     /// Whether a checkpoint was requested.
-    wanted: bool,
+    checkpoint_requested: bool,
     /// Whether the committer waits for room in the journal.
-    full: bool,
-    stop: bool,
+    is_full: bool,
+    should_stop: bool,
 }
 
 impl Journal {
     pub(crate) fn new(epoch: u64, resume: &ResumePoint) -> Self {
         let retention = Retention {
-            from: resume.from,
-            newest: resume.newest,
-            number: resume.number,
-            wanted: false,
-            full: false,
-            stop: false,
+            oldest_needed_block: resume.oldest_needed_block,
+            replay_start: resume.replay_start,
+            checkpoint_number: resume.checkpoint_number,
+            checkpoint_requested: false,
+            is_full: false,
+            should_stop: false,
         };
         Self {
             epoch,
             head: AtomicU64::new(resume.head),
             retention: Mutex::new(retention),
-            moved: Condvar::new(),
+            retention_changed: Condvar::new(),
         }
     }
 
@@ -81,77 +81,79 @@ impl Journal {
         self.head.store(head, Ordering::Release);
     }
 
-    /// Records that checkpoint `number`, whose replay begins at journal block `start`, is durable. Journal blocks from before the previous
+    /// Records that checkpoint `number`, whose replay begins at journal block `replay_start`, is durable. Journal blocks from before the previous
     /// checkpoint can now be reused.
-    pub(crate) fn mark_checkpointed(&self, number: u64, start: u64) {
+    pub(crate) fn mark_checkpointed(&self, number: u64, replay_start: u64) {
         let mut retention = self.retention.lock();
-        retention.number = number;
-        retention.from = retention.newest;
-        retention.newest = start;
-        self.moved.notify_all();
+        retention.checkpoint_number = number;
+        retention.oldest_needed_block = retention.replay_start;
+        retention.replay_start = replay_start;
+        self.retention_changed.notify_all();
     }
 
     /// Returns the next checkpoint's sequence number. Even and odd checkpoints are written to two separate areas of the file.
     pub(crate) fn next_checkpoint(&self) -> u64 {
-        self.retention.lock().number + 1
+        self.retention.lock().checkpoint_number + 1
     }
 
-    /// Waits until a checkpoint is requested or `at_most` has passed. Returns `false` if the checkpoint thread must stop.
-    pub(crate) fn wait_for_request(&self, at_most: Duration) -> bool {
-        let deadline = Instant::now() + at_most;
+    /// Waits until a checkpoint is requested or `timeout` has passed. Returns `false` if the checkpoint thread must stop.
+    pub(crate) fn wait_for_request(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         let mut retention = self.retention.lock();
-        while !retention.wanted && !retention.stop {
-            if self.moved.wait_until(&mut retention, deadline).timed_out() {
+        while !retention.checkpoint_requested && !retention.should_stop {
+            if self.retention_changed.wait_until(&mut retention, deadline).timed_out() {
                 break;
             }
         }
-        retention.wanted = false;
-        !retention.stop
+        retention.checkpoint_requested = false;
+        !retention.should_stop
     }
 
     /// Requests a checkpoint.
     pub(crate) fn request_checkpoint(&self) {
-        self.retention.lock().wanted = true;
-        self.moved.notify_all();
+        self.retention.lock().checkpoint_requested = true;
+        self.retention_changed.notify_all();
     }
 
     /// Whether a new checkpoint is needed, because the journal has grown since the last checkpoint or is full.
     pub(crate) fn needs_checkpoint(&self) -> bool {
         let retention = self.retention.lock();
-        self.head() > retention.newest || retention.full
+        self.head() > retention.replay_start || retention.is_full
     }
 
     /// Wakes the checkpoint thread and tells it to stop.
     pub(crate) fn stop(&self) {
-        self.retention.lock().stop = true;
-        self.moved.notify_all();
+        self.retention.lock().should_stop = true;
+        self.retention_changed.notify_all();
     }
 
-    /// Waits until the journal, a ring buffer of `ring` blocks, has room for `blocks` more. Checkpoints free journal space, so one is
+    /// Waits until the journal, a ring buffer of `ring_blocks` blocks, has room for `blocks` more. Checkpoints free journal space, so one is
     /// requested early to make waiting rare. Fails after [`FULL_JOURNAL_TIMEOUT`].
-    pub(crate) fn wait_for_space(&self, blocks: u64, ring: u64) -> io::Result<()> {
+    pub(crate) fn wait_for_space(&self, blocks: u64, ring_blocks: u64) -> io::Result<()> {
         let deadline = Instant::now() + FULL_JOURNAL_TIMEOUT;
         let mut retention = self.retention.lock();
         let head = self.head() + blocks;
-        if head - retention.newest > ring / 3 && !retention.wanted {
-            retention.wanted = true;
-            self.moved.notify_all();
+        if head - retention.replay_start > ring_blocks / 3 && !retention.checkpoint_requested {
+            retention.checkpoint_requested = true;
+            self.retention_changed.notify_all();
         }
-        let mut late = false;
-        while head + MARGIN_BLOCKS.min(ring / 8) - retention.from > ring {
-            if late || retention.stop {
-                retention.full = false;
-                let what = "no checkpoint made room in the journal";
-                return Err(io::Error::new(io::ErrorKind::TimedOut, what));
+        let mut has_timed_out = false;
+        while head + MARGIN_BLOCKS.min(ring_blocks / 8) - retention.oldest_needed_block
+            > ring_blocks
+        {
+            if has_timed_out || retention.should_stop {
+                retention.is_full = false;
+                let message = "no checkpoint made room in the journal";
+                return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
             // Request a checkpoint on every iteration, because one may not be enough. A checkpoint frees only the blocks that precede the
             // previous checkpoint.
-            retention.wanted = true;
-            retention.full = true;
-            self.moved.notify_all();
-            late = self.moved.wait_until(&mut retention, deadline).timed_out();
+            retention.checkpoint_requested = true;
+            retention.is_full = true;
+            self.retention_changed.notify_all();
+            has_timed_out = self.retention_changed.wait_until(&mut retention, deadline).timed_out();
         }
-        retention.full = false;
+        retention.is_full = false;
         Ok(())
     }
 }
@@ -163,7 +165,14 @@ mod tests {
     const RING: u64 = 64;
 
     fn journal(from: u64, head: u64) -> Journal {
-        let resume = ResumePoint { head, from, newest: head, number: 2, gap: false, lost: false };
+        let resume = ResumePoint {
+            head,
+            oldest_needed_block: from,
+            replay_start: head,
+            checkpoint_number: 2,
+            has_gap: false,
+            has_lost_changes: false,
+        };
         Journal::new(1, &resume)
     }
 

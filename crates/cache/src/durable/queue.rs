@@ -14,7 +14,7 @@ pub(crate) struct QueuedChange {
     pub(super) change: IndexChange,
     pub(super) reply: CommitReply,
     /// Prevents the disk space of the newly written data from being reclaimed before the index points to it.
-    pub(super) held: Option<HeldSpace>,
+    pub(super) held_space: Option<HeldSpace>,
     /// The permit that bounds the queue length. Held here rather than by the caller, because the caller may be cancelled while the change
     /// is still queued.
     _permit: Option<OwnedSemaphorePermit>,
@@ -33,11 +33,11 @@ impl QueuedChange {
     /// caller can queue.
     pub(crate) fn new(
         change: IndexChange,
-        held: HeldSpace,
+        held_space: HeldSpace,
         reply: CommitReply,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        Self { change, reply, held: Some(held), _permit: Some(permit) }
+        Self { change, reply, held_space: Some(held_space), _permit: Some(permit) }
     }
 
     pub(crate) fn fail(self, error: CacheError) {
@@ -46,7 +46,7 @@ impl QueuedChange {
 
     /// Wraps an internally generated change whose result is discarded.
     pub(super) fn without_reply(change: IndexChange) -> Self {
-        Self { change, reply: oneshot::channel().0, held: None, _permit: None }
+        Self { change, reply: oneshot::channel().0, held_space: None, _permit: None }
     }
 }
 
@@ -79,30 +79,35 @@ impl Committer {
     pub(crate) async fn commit(
         &self,
         change: IndexChange,
-        held: Option<HeldSpace>,
+        held_space: Option<HeldSpace>,
     ) -> Result<CommitOutcome, CacheError> {
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
-        let (reply, answer) = oneshot::channel();
-        self.enqueue(QueuedChange { change, reply, held, _permit: Some(permit) })?;
-        answer.await.map_err(|_| CacheError::Closed)?
+        let (reply, reply_rx) = oneshot::channel();
+        self.enqueue(QueuedChange { change, reply, held_space, _permit: Some(permit) })?;
+        reply_rx.await.map_err(|_| CacheError::Closed)?
     }
 
     /// Commits `changes` in as few batches as possible, and waits until they are visible to lookups. Returns the first error. Pass at most
     /// 64 changes.
     pub(crate) async fn commit_all(&self, changes: Vec<IndexChange>) -> Result<(), CacheError> {
-        let together = u32::try_from(changes.len()).unwrap_or(u32::MAX);
+        let permit_count = u32::try_from(changes.len()).unwrap_or(u32::MAX);
         // Acquire all permits at once. Callers that acquired them one by one could each hold a few, and deadlock.
-        let permits = self.permits.clone().acquire_many_owned(together).await;
+        let permits = self.permits.clone().acquire_many_owned(permit_count).await;
         let mut permits = permits.map_err(|_| CacheError::Closed)?;
-        let mut answers = Vec::with_capacity(changes.len());
+        let mut receivers = Vec::with_capacity(changes.len());
         for change in changes {
-            let (reply, answer) = oneshot::channel();
-            self.enqueue(QueuedChange { change, reply, held: None, _permit: permits.split(1) })?;
-            answers.push(answer);
+            let (reply, reply_rx) = oneshot::channel();
+            self.enqueue(QueuedChange {
+                change,
+                reply,
+                held_space: None,
+                _permit: permits.split(1),
+            })?;
+            receivers.push(reply_rx);
         }
-        for answer in answers {
-            answer.await.map_err(|_| CacheError::Closed)??;
+        for reply_rx in receivers {
+            reply_rx.await.map_err(|_| CacheError::Closed)??;
         }
         Ok(())
     }
@@ -111,17 +116,17 @@ impl Committer {
     pub(crate) fn commit_blocking(
         &self,
         change: IndexChange,
-        held: Option<HeldSpace>,
+        held_space: Option<HeldSpace>,
     ) -> Result<CommitOutcome, CacheError> {
-        let (reply, answer) = oneshot::channel();
-        self.submit(change, held, reply)?;
-        answer.blocking_recv().map_err(|_| CacheError::Closed)?
+        let (reply, reply_rx) = oneshot::channel();
+        self.submit(change, held_space, reply)?;
+        reply_rx.blocking_recv().map_err(|_| CacheError::Closed)?
     }
 
     /// Queues several changes together, so that they can be committed in one batch. If the commit thread has stopped, their reply channels
     /// are dropped.
-    pub(crate) fn submit_all(&self, ops: Vec<QueuedChange>) {
-        self.sender.send_all(ops);
+    pub(crate) fn submit_all(&self, changes: Vec<QueuedChange>) {
+        self.sender.send_all(changes);
     }
 
     /// Commits changes in their order and in as few batches as possible, from a thread that may block. Returns whether
@@ -139,21 +144,21 @@ impl Committer {
         &self,
         changes: Vec<(IndexChange, Option<HeldSpace>)>,
     ) -> Vec<Result<bool, CacheError>> {
-        let mut applied = Vec::with_capacity(changes.len());
+        let mut results = Vec::with_capacity(changes.len());
         let mut changes = changes.into_iter().peekable();
         while changes.peek().is_some() {
-            let some = changes.by_ref().take(MAX_SUBMIT_BATCH).map(|(change, held)| {
-                let (reply, answer) = oneshot::channel();
-                (QueuedChange { change, reply, held, _permit: None }, answer)
+            let batch = changes.by_ref().take(MAX_SUBMIT_BATCH).map(|(change, held_space)| {
+                let (reply, reply_rx) = oneshot::channel();
+                (QueuedChange { change, reply, held_space, _permit: None }, reply_rx)
             });
-            let (ops, answers): (Vec<_>, Vec<_>) = some.unzip();
-            self.sender.send_all(ops);
-            for answer in answers {
-                let outcome = answer.blocking_recv().unwrap_or(Err(CacheError::Closed));
-                applied.push(outcome.map(|committed| committed.applied));
+            let (queued_changes, receivers): (Vec<_>, Vec<_>) = batch.unzip();
+            self.sender.send_all(queued_changes);
+            for reply_rx in receivers {
+                let outcome = reply_rx.blocking_recv().unwrap_or(Err(CacheError::Closed));
+                results.push(outcome.map(|committed| committed.applied));
             }
         }
-        applied
+        results
     }
 
     /// Ends the committer's thread once all queued changes are done.
@@ -165,14 +170,14 @@ impl Committer {
     pub(crate) fn submit(
         &self,
         change: IndexChange,
-        held: Option<HeldSpace>,
+        held_space: Option<HeldSpace>,
         reply: CommitReply,
     ) -> Result<(), CacheError> {
-        self.enqueue(QueuedChange { change, reply, held, _permit: None })
+        self.enqueue(QueuedChange { change, reply, held_space, _permit: None })
     }
 
-    fn enqueue(&self, op: QueuedChange) -> Result<(), CacheError> {
-        self.sender.send(op).map_err(|_| CacheError::Closed)
+    fn enqueue(&self, change: QueuedChange) -> Result<(), CacheError> {
+        self.sender.send(change).map_err(|_| CacheError::Closed)
     }
 }
 
@@ -189,8 +194,14 @@ mod tests {
     /// Otherwise, callers that give up could fill the queue, and the next one would block its thread.
     #[test]
     fn queued_changes_keep_their_permits_when_the_caller_gives_up() {
-        let resume =
-            ResumePoint { head: 1, from: 1, newest: 1, number: 1, gap: false, lost: false };
+        let resume = ResumePoint {
+            head: 1,
+            oldest_needed_block: 1,
+            replay_start: 1,
+            checkpoint_number: 1,
+            has_gap: false,
+            has_lost_changes: false,
+        };
         let (committer, queue) = Committer::new(1, &resume);
         let change = || IndexChange::DropParts(Vec::new());
         assert!(committer.commit(change(), None).now_or_never().is_none());

@@ -17,5 +17,5 @@ pub(crate) struct DurableState {
     pub(crate) committer: Arc<Committer>,
     pub(crate) keys: Arc<KeyIndex>,
     /// Held while a checkpoint is written.
-    pub(crate) checkpointing: Mutex<()>,
+    pub(crate) checkpoint_lock: Mutex<()>,
 }

@@ -5,8 +5,8 @@ use crate::format::units::CHUNK_BYTES;
 /// the first scan.
 #[derive(Debug)]
 pub(super) struct CopyAllowance {
-    bytes: u64,
-    full: u64,
+    available_bytes: u64,
+    bucket_size: u64,
 }
 
 /// The refill rate of the [`CopyAllowance`] token bucket, as a percentage of the evicted bytes.
@@ -16,31 +16,32 @@ const BUCKET_PERCENT: u64 = 25;
 
 impl CopyAllowance {
     pub(super) fn new(capacity: u64) -> Self {
-        let full = capacity / 100 * BUCKET_PERCENT;
-        Self { bytes: full, full }
+        let bucket_size = capacity / 100 * BUCKET_PERCENT;
+        Self { available_bytes: bucket_size, bucket_size }
     }
 
     /// Refills the token bucket for the eviction of a segment of `bytes` bytes.
     pub(super) fn refill(&mut self, bytes: u64) {
-        self.bytes = self.full.min(self.bytes + bytes * REFILL_PERCENT / 100);
+        self.available_bytes =
+            self.bucket_size.min(self.available_bytes + bytes * REFILL_PERCENT / 100);
     }
 
     /// Tries to take `bytes` from the token bucket, to save an object from eviction by copying. `object_bytes` is the object's full size,
-    /// and `uses` is its use count (0 to 3). Returns whether the copy is allowed.
-    pub(super) fn try_spend(&mut self, bytes: u64, object_bytes: u64, uses: u64) -> bool {
+    /// and `use_count` is its use count (0 to 3). Returns whether the copy is allowed.
+    pub(super) fn try_spend(&mut self, bytes: u64, object_bytes: u64, use_count: u64) -> bool {
         // Reserve part of the bucket for hot objects. The lower an object's use count, the fuller the bucket must remain after its copy.
         let is_small = object_bytes < CHUNK_BYTES as u64;
-        let leaves_percent = match uses {
+        let reserve_percent = match use_count {
             0 => return false,
             1 if !is_small => 90,
             1 | 2 => 75,
             _ => 0,
         };
         // Always allow copying up to a quarter of an object, because losing those parts would make the rest of the body useless.
-        let is_granted =
-            bytes * 4 <= object_bytes || self.bytes >= bytes + self.full / 100 * leaves_percent;
+        let is_granted = bytes * 4 <= object_bytes
+            || self.available_bytes >= bytes + self.bucket_size / 100 * reserve_percent;
         if is_granted {
-            self.bytes = self.bytes.saturating_sub(bytes);
+            self.available_bytes = self.available_bytes.saturating_sub(bytes);
         }
         is_granted
     }

@@ -29,9 +29,9 @@ struct Copied {
     hash: u64,
     from: Location,
     to: Location,
-    held: HeldSpace,
+    held_space: HeldSpace,
     /// The key hash of the object that the copied data belongs to, or `None` for the cache's internal data.
-    object: Option<u64>,
+    owner_hash: Option<u64>,
 }
 
 impl<'a> Evacuator<'a> {
@@ -45,34 +45,42 @@ impl<'a> Evacuator<'a> {
     pub(super) fn run(&mut self, turn: &SegmentTurn<'_>) {
         let disk = &self.eviction.disk;
         let segment = &turn.segment;
-        let compaction = turn.is_compaction;
-        let failed_flushes = (!turn.kept.is_empty()).then(|| *disk.failed_flushes.lock());
+        let is_compaction = turn.is_compaction;
+        let failed_flushes = (!turn.kept_hashes.is_empty()).then(|| *disk.failed_flushes.lock());
         // Never copy small objects into a segment for new objects. Small objects share disk blocks, so each segment allows only one writer,
         // and the packer thread writes those segments.
-        let same = compaction && !segment.kind.is_small() && !segment.kind.is_kept();
-        let kind = if same { segment.kind } else { segment.kind.to_main() };
-        let mut copied = Vec::new();
+        let keeps_class = is_compaction && !segment.kind.is_small() && !segment.kind.is_kept();
+        let kind = if keeps_class { segment.kind } else { segment.kind.to_main() };
+        let mut copies = Vec::new();
         for (hash, location) in &turn.copies {
-            let kind = if turn.kept.contains(hash) { kind.to_kept() } else { kind };
-            match self.copy(segment, kind, (*hash, *location), compaction) {
-                Ok(copy) => copied.extend(copy),
+            let kind = if turn.kept_hashes.contains(hash) { kind.to_kept() } else { kind };
+            match self.copy(segment, kind, (*hash, *location), is_compaction) {
+                Ok(copy) => copies.extend(copy),
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
             }
         }
         // Flush copies of protected objects before journaling their moves. A power failure could otherwise leave the index pointing to a
         // copy that was never written.
-        let flush = |()| failed_flushes.map_or(Ok(()), |failed| disk.flush_since(failed));
+        let flush =
+            |()| failed_flushes.map_or(Ok(()), |failure_count| disk.flush_since(failure_count));
         if let Err(error) = self.pack.flush(&*disk.device).and_then(flush) {
             return tracing::warn!(%error, "live objects could not be copied forward; those that are not kept are evicted");
         }
-        let moves = copied.into_iter().map(|Copied { hash, from, to, held, object }| {
-            (object, (IndexChange::Move { hash, from, to, units: to.size_units() }, Some(held)))
-        });
-        let (objects, moves): (Vec<_>, Vec<_>) = moves.unzip();
-        let applied = objects.into_iter().zip(self.eviction.committer.commit_batch_blocking(moves));
-        let moved: HashSet<u64> =
-            applied.filter_map(|(object, is)| object.filter(|_| is)).collect();
-        self.eviction.catalog.counters.reinsertions.add(moved.len() as u64);
+        let moves =
+            copies.into_iter().map(|Copied { hash, from, to, held_space, owner_hash: owner }| {
+                (
+                    owner,
+                    (
+                        IndexChange::Move { hash, from, to, units: to.size_units() },
+                        Some(held_space),
+                    ),
+                )
+            });
+        let (owners, moves): (Vec<_>, Vec<_>) = moves.unzip();
+        let outcomes = owners.into_iter().zip(self.eviction.committer.commit_batch_blocking(moves));
+        let moved_objects: HashSet<u64> =
+            outcomes.filter_map(|(owner, was_applied)| owner.filter(|_| was_applied)).collect();
+        self.eviction.catalog.counters.reinsertions.add(moved_objects.len() as u64);
     }
 
     fn copy(
@@ -80,14 +88,14 @@ impl<'a> Evacuator<'a> {
         segment: &Segment,
         kind: SegmentClass,
         (hash, from): IndexEntry,
-        compaction: bool,
+        is_compaction: bool,
     ) -> io::Result<Option<Copied>> {
         let eviction = self.eviction;
         let offset = from.unit() * UNIT_BYTES;
-        let head = eviction.disk.read_header(offset)?;
+        let header = eviction.disk.read_header(offset)?;
         let version = Version { unit: from.unit(), seq: segment.seq };
         let must_stay = eviction.catalog.is_unevictable(hash, from);
-        let Some(description) = eviction.reads.parse_header(&head, version) else {
+        let Some(description) = eviction.reads.parse_header(&header, version) else {
             // Drop the entry, because its header is damaged. If it was internal data, the component that owns it will notice and rewrite
             // it.
             eviction.catalog.forget_unreadable(hash, from);
@@ -98,7 +106,7 @@ impl<'a> Evacuator<'a> {
             return Ok(None);
         }
         let first_part =
-            description.annex.divided.map(|divided| eviction.catalog.part_hash(divided.body, 0));
+            description.annex.divided.map(|divided| eviction.catalog.part_hash(divided.body_id, 0));
         if first_part.is_some_and(|part| eviction.catalog.index.find(part).is_none()) {
             // Drop this header, whose body was evicted during a metadata update. Headers are evicted only along with a body part, so it
             // would otherwise stay forever.
@@ -107,54 +115,55 @@ impl<'a> Evacuator<'a> {
         }
         // Skip purged objects, except in a compaction, which must copy everything or fall back to evicting live objects. The purge's
         // cleanup removes such a copy later.
-        if !compaction && !must_stay && eviction.catalog.rules.is_purged(&description) {
+        if !is_compaction && !must_stay && eviction.catalog.rules.is_purged(&description) {
             return Ok(None);
         }
-        let small = kind.is_small();
-        let (len, align) = if small {
+        let is_small = kind.is_small();
+        let (len, align) = if is_small {
             (description.extent_len, UNIT_BYTES)
         } else {
             (description.extent_len.next_multiple_of(BLOCK_BYTES), eviction.disk.align)
         };
         // Use only space that is already free. Waiting would deadlock, because this is the thread that frees space.
-        let Some(held) = eviction.catalog.segments.try_reserve_leaving(0, kind, len, align) else {
+        let Some(held_space) = eviction.catalog.segments.try_reserve_leaving(0, kind, len, align)
+        else {
             return Ok(None);
         };
-        let reservation = held.reservation;
-        if small {
-            let room = self.pack.reserve(
+        let reservation = held_space.reservation;
+        if is_small {
+            let buffer = self.pack.reserve(
                 &*eviction.disk.device,
                 reservation.offset,
                 description.extent_len,
             )?;
-            eviction.disk.device.read_at(room, offset)?;
-            extent::rewrite_seq(room, reservation.seq).map_err(io::Error::other)?;
+            eviction.disk.device.read_at(buffer, offset)?;
+            extent::rewrite_seq(buffer, reservation.seq).map_err(io::Error::other)?;
         } else {
-            copy_large(eviction, offset, &held, description.extent_len)?;
+            copy_large(eviction, offset, &held_space, description.extent_len)?;
         }
         let to =
             Location::new(reservation.offset / UNIT_BYTES, reservation.seq, description.units());
         let to = to.with_role(from.role()).with_freq(from.freq());
-        let object = match from.role() {
+        let owner = match from.role() {
             ExtentRole::Object | ExtentRole::Divided => Some(hash),
             ExtentRole::Part => owner_hash(&description),
             ExtentRole::Internal => None,
         };
-        Ok(Some(Copied { hash, from, to, held, object }))
+        Ok(Some(Copied { hash, from, to, held_space, owner_hash: owner }))
     }
 
-    /// Whether the object stored at `at` has expired. If `at` holds only one part of a large object, checks that large object instead. An
+    /// Whether the object stored at `location` has expired. If `location` holds only one part of a large object, checks that large object instead. An
     /// expired large object is also removed from the index.
-    fn has_expired(&self, description: &Description, at: Location) -> bool {
-        let is_over = |description: &Description| {
+    fn has_expired(&self, description: &Description, location: Location) -> bool {
+        let is_expired = |description: &Description| {
             description.meta.is_expired(self.eviction.catalog.clock.now_ms())
-                && !description.annex.outlives
+                && !description.annex.outlives_expiry
         };
-        if at.role() != ExtentRole::Part {
-            return is_over(description);
+        if location.role() != ExtentRole::Part {
+            return is_expired(description);
         }
         let owner =
-            self.eviction.owner_of(description).filter(|owner| is_over(owner.description()));
+            self.eviction.owner_of(description).filter(|owner| is_expired(owner.description()));
         // The removal fails if the object's metadata was updated in the meantime. The object then does not count as expired.
         owner.is_some_and(|owner| {
             self.eviction.catalog.drop_unusable(
@@ -166,26 +175,28 @@ impl<'a> Evacuator<'a> {
     }
 }
 
-/// Copies a large extent (header and body) from file offset `from` into the reserved space `held`. Updates the segment sequence number in
+/// Copies a large extent (header and body) from file offset `source_offset` into the reserved space `held_space`. Updates the segment sequence number in
 /// the copy's header.
 fn copy_large(
     eviction: &EvictionContext,
-    from: u64,
-    held: &HeldSpace,
+    source_offset: u64,
+    held_space: &HeldSpace,
     extent_len: u64,
 ) -> io::Result<()> {
     let mut buffer = eviction.disk.aligned_buffer(64 * 1024)?;
-    let mut done = 0;
-    while done < extent_len {
-        let step = usize::try_from(extent_len - done).unwrap_or(usize::MAX).min(buffer.capacity());
-        buffer.set_len(step.next_multiple_of(BLOCK)).map_err(io::Error::other)?;
-        eviction.disk.device.read_at(&mut buffer[..step], from + done)?;
-        buffer[step..].fill(0);
-        if done == 0 {
-            extent::rewrite_seq(&mut buffer, held.reservation.seq).map_err(io::Error::other)?;
+    let mut copied_bytes = 0;
+    while copied_bytes < extent_len {
+        let chunk_len =
+            usize::try_from(extent_len - copied_bytes).unwrap_or(usize::MAX).min(buffer.capacity());
+        buffer.set_len(chunk_len.next_multiple_of(BLOCK)).map_err(io::Error::other)?;
+        eviction.disk.device.read_at(&mut buffer[..chunk_len], source_offset + copied_bytes)?;
+        buffer[chunk_len..].fill(0);
+        if copied_bytes == 0 {
+            extent::rewrite_seq(&mut buffer, held_space.reservation.seq)
+                .map_err(io::Error::other)?;
         }
-        eviction.disk.device.write_at(&buffer, held.reservation.offset + done)?;
-        done += step as u64;
+        eviction.disk.device.write_at(&buffer, held_space.reservation.offset + copied_bytes)?;
+        copied_bytes += chunk_len as u64;
     }
     Ok(())
 }

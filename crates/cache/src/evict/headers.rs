@@ -15,36 +15,37 @@ const WINDOW_BYTES: u64 = 256 * 1024;
 pub(super) struct HeaderReader<'a> {
     eviction: &'a EvictionContext,
     segment: &'a Segment,
-    window: Vec<u8>,
-    /// The file range for which the read buffer `window` was last filled.
-    covered: std::ops::Range<u64>,
+    buffer: Vec<u8>,
+    /// The file range for which the read buffer `buffer` was last filled.
+    buffered_range: std::ops::Range<u64>,
 }
 
 impl<'a> HeaderReader<'a> {
     pub(super) fn new(eviction: &'a EvictionContext, segment: &'a Segment) -> Self {
-        Self { eviction, segment, window: Vec::new(), covered: 0..0 }
+        Self { eviction, segment, buffer: Vec::new(), buffered_range: 0..0 }
     }
 
-    /// Reads the metadata of the object or body part at `at`. Returns `None` if its header is damaged or unreadable.
-    pub(super) fn describe(&mut self, at: Location) -> Option<Arc<Description>> {
-        let version = Version { unit: at.unit(), seq: self.segment.seq };
-        let known = self.eviction.catalog.descriptions.find(version);
-        known
+    /// Reads the metadata of the object or body part at `location`. Returns `None` if its header is damaged or unreadable.
+    pub(super) fn describe(&mut self, location: Location) -> Option<Arc<Description>> {
+        let version = Version { unit: location.unit(), seq: self.segment.seq };
+        let cached = self.eviction.catalog.descriptions.find(version);
+        cached
             .or_else(|| self.parse_in_window(version))
             .or_else(|| self.eviction.reads.load_header_blocking(version).ok())
     }
 
     fn parse_in_window(&mut self, version: Version) -> Option<Arc<Description>> {
         let offset = self.segment.kind.is_small().then_some(version.unit * UNIT_BYTES)?;
-        if !self.covered.contains(&offset) {
-            self.covered = offset..offset + WINDOW_BYTES;
+        if !self.buffered_range.contains(&offset) {
+            self.buffered_range = offset..offset + WINDOW_BYTES;
             let len = self.segment.cursor.saturating_sub(offset).min(WINDOW_BYTES + BLOCK_BYTES);
-            self.window.resize(usize::try_from(len).ok()?, 0);
-            if self.eviction.disk.device.read_at(&mut self.window, offset).is_err() {
-                self.window.clear();
+            self.buffer.resize(usize::try_from(len).ok()?, 0);
+            if self.eviction.disk.device.read_at(&mut self.buffer, offset).is_err() {
+                self.buffer.clear();
             }
         }
-        let header = self.window.get(usize::try_from(offset - self.covered.start).ok()?..)?;
+        let header =
+            self.buffer.get(usize::try_from(offset - self.buffered_range.start).ok()?..)?;
         self.eviction.reads.parse_header(header, version)
     }
 }

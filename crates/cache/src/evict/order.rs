@@ -14,7 +14,7 @@ pub(super) struct SegmentStanding {
     pub(super) bytes: u64,
     pub(super) live_bytes: u64,
     /// The estimated bytes that compacting the segment would free.
-    pub(super) gain_bytes: u64,
+    pub(super) reclaimable_bytes: u64,
 }
 
 /// The segments chosen to be freed next. Each is identified by the index of its first region (allocation unit of the cache file).
@@ -32,9 +32,9 @@ pub(super) enum ReclaimChoice {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ChoiceLimits {
     /// Maximum number of dead segments (without live objects) to choose at once.
-    pub(super) at_most: usize,
+    pub(super) max_dead_segments: usize,
     /// The free bytes available for compaction. A segment with more live bytes is not compacted.
-    pub(super) room: u64,
+    pub(super) free_bytes: u64,
     /// The target size of the probation queue (new objects), as a percentage of the used space. Below the target, eviction takes from the
     /// main queue (reused objects) first.
     pub(super) probation_percent: u64,
@@ -47,9 +47,9 @@ pub(super) struct ReclaimOrder {
     /// The two eviction queues: probation (new objects) and main (reused objects). Each entry is a segment's `(age, first region)`.
     queues: [BTreeSet<(u64, u32)>; 2],
     queue_bytes: [u64; 2],
-    dead: BTreeSet<u32>,
+    dead_segments: BTreeSet<u32>,
     /// The segments worth compacting, as `(reclaimable share in thousandths, first region)`.
-    sparse: BTreeSet<(u64, u32)>,
+    sparse_segments: BTreeSet<(u64, u32)>,
 }
 
 /// A segment is worth compacting if that frees at least this many thousandths of it. At most three bytes are then copied per byte freed.
@@ -61,26 +61,27 @@ const SPARSE_KEPT_PERMILLE: u64 = 125;
 const MAX_SPARSE_CANDIDATES: usize = 64;
 
 impl ReclaimOrder {
-    /// Inserts or updates the segment that starts at region `leader`. Removes the segment if `standing` is `None`.
-    pub(super) fn set(&mut self, leader: u32, standing: Option<SegmentStanding>) {
-        if let Some(old) = self.standings.remove(&leader) {
-            if self.queues[usize::from(old.is_main)].remove(&(old.age, leader)) {
+    /// Inserts or updates the segment that starts at region `first_region`. Removes the segment if `standing` is `None`.
+    pub(super) fn set(&mut self, first_region: u32, standing: Option<SegmentStanding>) {
+        if let Some(old) = self.standings.remove(&first_region) {
+            if self.queues[usize::from(old.is_main)].remove(&(old.age, first_region)) {
                 self.queue_bytes[usize::from(old.is_main)] -= old.bytes;
             }
-            self.dead.remove(&leader);
-            self.sparse.remove(&(old.gain_permille(), leader));
+            self.dead_segments.remove(&first_region);
+            self.sparse_segments.remove(&(old.gain_permille(), first_region));
         }
         let Some(new) = standing else { return };
-        self.standings.insert(leader, new);
+        self.standings.insert(first_region, new);
         if !new.is_set_aside {
-            self.queues[usize::from(new.is_main)].insert((new.age, leader));
+            self.queues[usize::from(new.is_main)].insert((new.age, first_region));
             self.queue_bytes[usize::from(new.is_main)] += new.bytes;
         }
-        let sparse_from = if new.is_set_aside { SPARSE_KEPT_PERMILLE } else { SPARSE_PERMILLE };
+        let sparse_threshold =
+            if new.is_set_aside { SPARSE_KEPT_PERMILLE } else { SPARSE_PERMILLE };
         if new.live_bytes == 0 {
-            self.dead.insert(leader);
-        } else if new.gain_permille() >= sparse_from {
-            self.sparse.insert((new.gain_permille(), leader));
+            self.dead_segments.insert(first_region);
+        } else if new.gain_permille() >= sparse_threshold {
+            self.sparse_segments.insert((new.gain_permille(), first_region));
         }
     }
 
@@ -88,42 +89,51 @@ impl ReclaimOrder {
     /// best candidate for compaction, then the oldest segment.
     pub(super) fn choose(
         &self,
-        wish: ChoiceLimits,
+        limits: ChoiceLimits,
         is_idle: impl Fn(u32) -> bool,
     ) -> Option<ReclaimChoice> {
-        let dead = self.dead.iter().copied().filter(|leader| is_idle(*leader));
-        let dead: Vec<u32> = dead.take(wish.at_most).collect();
-        if !dead.is_empty() {
-            return Some(ReclaimChoice::Dead(dead));
+        let dead_segments =
+            self.dead_segments.iter().copied().filter(|first_region| is_idle(*first_region));
+        let dead_segments: Vec<u32> = dead_segments.take(limits.max_dead_segments).collect();
+        if !dead_segments.is_empty() {
+            return Some(ReclaimChoice::Dead(dead_segments));
         }
-        let idle = |&(_, leader): &(u64, u32)| is_idle(leader).then_some(leader);
-        let fits = |leader: &u32| self.standings[leader].live_bytes <= wish.room;
-        if let Some(leader) =
-            self.sparse.iter().rev().filter_map(idle).take(MAX_SPARSE_CANDIDATES).find(fits)
+        let if_idle =
+            |&(_, first_region): &(u64, u32)| is_idle(first_region).then_some(first_region);
+        let fits =
+            |first_region: &u32| self.standings[first_region].live_bytes <= limits.free_bytes;
+        if let Some(first_region) = self
+            .sparse_segments
+            .iter()
+            .rev()
+            .filter_map(if_idle)
+            .take(MAX_SPARSE_CANDIDATES)
+            .find(fits)
         {
-            return Some(ReclaimChoice::Sparse(leader));
+            return Some(ReclaimChoice::Sparse(first_region));
         }
         let [probation, main] = &self.queues;
-        let [on_probation, in_main] = self.queue_bytes;
-        let main_first = on_probation * 100 < (on_probation + in_main) * wish.probation_percent;
+        let [probation_bytes, main_bytes] = self.queue_bytes;
+        let main_first =
+            probation_bytes * 100 < (probation_bytes + main_bytes) * limits.probation_percent;
         let (first, second) = if main_first { (main, probation) } else { (probation, main) };
-        first.iter().chain(second).find_map(idle).map(ReclaimChoice::Oldest)
+        first.iter().chain(second).find_map(if_idle).map(ReclaimChoice::Oldest)
     }
 
     pub(super) fn queues(&self) -> QueueSnapshot {
         let [probation, main] = &self.queues;
-        let [on_probation, in_main] = self.queue_bytes;
+        let [probation_bytes, main_bytes] = self.queue_bytes;
         QueueSnapshot {
-            youngest: probation.last().max(main.last()).map_or(0, |(age, _)| *age),
+            newest_position: probation.last().max(main.last()).map_or(0, |(age, _)| *age),
             oldest_in_main: main.first().map(|(age, _)| *age),
-            probation_percent: on_probation * 100 / (on_probation + in_main).max(1),
+            probation_percent: probation_bytes * 100 / (probation_bytes + main_bytes).max(1),
         }
     }
 }
 
 impl SegmentStanding {
     fn gain_permille(&self) -> u64 {
-        self.gain_bytes * 1000 / self.bytes.max(1)
+        self.reclaimable_bytes * 1000 / self.bytes.max(1)
     }
 }
 
@@ -133,7 +143,8 @@ mod tests {
 
     use super::*;
 
-    const WISH: ChoiceLimits = ChoiceLimits { at_most: 2, room: 100, probation_percent: 10 };
+    const WISH: ChoiceLimits =
+        ChoiceLimits { max_dead_segments: 2, free_bytes: 100, probation_percent: 10 };
 
     fn standing(age: u32, is_main: bool, live_bytes: u64) -> SegmentStanding {
         SegmentStanding {
@@ -142,7 +153,7 @@ mod tests {
             is_set_aside: false,
             bytes: 100,
             live_bytes,
-            gain_bytes: 100 - live_bytes,
+            reclaimable_bytes: 100 - live_bytes,
         }
     }
 
@@ -163,7 +174,7 @@ mod tests {
         order.set(5, Some(standing(5, false, 60)));
         assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Sparse(5)));
         assert_eq!(
-            order.choose(ChoiceLimits { room: 59, ..WISH }, |_| true),
+            order.choose(ChoiceLimits { free_bytes: 59, ..WISH }, |_| true),
             Some(ReclaimChoice::Oldest(0))
         );
         (6..9).for_each(|at| order.set(at, Some(standing(at, false, 0))));
@@ -180,7 +191,8 @@ mod tests {
         assert_eq!(order.choose(wish(30), |_| true), Some(ReclaimChoice::Oldest(14)));
         assert_eq!(order.choose(wish(31), |_| true), Some(ReclaimChoice::Oldest(0)));
         assert_eq!(order.choose(wish(31), |leader| leader > 15), Some(ReclaimChoice::Oldest(16)));
-        let queues = QueueSnapshot { youngest: 19, oldest_in_main: Some(0), probation_percent: 30 };
+        let queues =
+            QueueSnapshot { newest_position: 19, oldest_in_main: Some(0), probation_percent: 30 };
         assert_eq!(order.queues(), queues);
     }
 

@@ -23,17 +23,18 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
                     .for_each(|rest| eviction.catalog.orphans.push(Orphan::Search(rest)));
             }
             other => {
-                let Some((body, parts)) = eviction.resolve_orphan(&other) else { continue };
-                let most_bytes =
-                    (parts + 1) * u64::from(part::choose_size(eviction.disk.layout.region_size));
-                eviction.disk.frames().remove_body(body, most_bytes);
-                let removed = (0..parts).step_by(MAX_PARTS_PER_CHANGE).all(|from| {
-                    let hashes = (from..parts.min(from + MAX_PARTS_PER_CHANGE as u64))
-                        .map(|part| eviction.catalog.part_hash(body, part))
+                let Some((body_id, part_count)) = eviction.resolve_orphan(&other) else { continue };
+                let max_bytes = (part_count + 1)
+                    * u64::from(part::choose_size(eviction.disk.layout.region_size));
+                eviction.disk.frames().remove_body(body_id, max_bytes);
+                let all_removed = (0..part_count).step_by(MAX_PARTS_PER_CHANGE).all(|first_part| {
+                    let hashes = (first_part
+                        ..part_count.min(first_part + MAX_PARTS_PER_CHANGE as u64))
+                        .map(|part| eviction.catalog.part_hash(body_id, part))
                         .collect();
                     eviction.committer.commit_blocking(IndexChange::DropParts(hashes), None).is_ok()
                 });
-                if !removed {
+                if !all_removed {
                     // The journal write failed. Count the body as unfinished, so that the next startup searches for its leftover parts.
                     eviction.catalog.orphans.count_claim(true);
                 }
@@ -45,11 +46,13 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
 /// Removes the queued orphans (body parts without an object) from the index at shutdown. The removals are not journaled, because the final
 /// checkpoint persists them.
 pub(crate) fn drain_at_shutdown(eviction: &EvictionContext) {
-    let waiting = eviction.catalog.orphans.take_all();
-    for (body, parts) in waiting.into_iter().filter_map(|orphan| eviction.resolve_orphan(&orphan)) {
-        for part in 0..parts {
+    let orphans = eviction.catalog.orphans.take_all();
+    for (body_id, part_count) in
+        orphans.into_iter().filter_map(|orphan| eviction.resolve_orphan(&orphan))
+    {
+        for part in 0..part_count {
             eviction.catalog.subtract_live_bytes(
-                eviction.catalog.index.remove(eviction.catalog.part_hash(body, part)),
+                eviction.catalog.index.remove(eviction.catalog.part_hash(body_id, part)),
             );
         }
     }
@@ -69,46 +72,47 @@ impl OrphanSearch {
             let Some(record) = record else {
                 continue;
             };
-            if let Some((body, parts)) = body_and_part_count(record.description()) {
-                self.claimed.extend((0..parts).map(|part| eviction.catalog.part_hash(body, part)));
+            if let Some((body_id, part_count)) = body_and_part_count(record.description()) {
+                self.owned_parts
+                    .extend((0..part_count).map(|part| eviction.catalog.part_hash(body_id, part)));
             }
         }
         if !self.records.is_empty() {
             return Some(self);
         }
-        let is_unclaimed = |hash: &u64| !self.claimed.contains(hash);
-        let unclaimed: Vec<u64> =
+        let is_unclaimed = |hash: &u64| !self.owned_parts.contains(hash);
+        let orphaned_parts: Vec<u64> =
             self.parts.iter().map(|(hash, _)| *hash).filter(is_unclaimed).collect();
-        if !unclaimed.is_empty() {
+        if !orphaned_parts.is_empty() {
             tracing::info!(
-                parts = unclaimed.len(),
+                parts = orphaned_parts.len(),
                 "removing parts of objects that were not completely stored before a crash"
             );
         }
-        let removed = unclaimed.chunks(MAX_PARTS_PER_CHANGE).all(|some| {
+        let all_removed = orphaned_parts.chunks(MAX_PARTS_PER_CHANGE).all(|some| {
             eviction.committer.commit_blocking(IndexChange::DropParts(some.to_vec()), None).is_ok()
         });
-        eviction.catalog.orphans.end_search(removed);
+        eviction.catalog.orphans.end_search(all_removed);
         None
     }
 }
 
 fn body_and_part_count(description: &Description) -> Option<(u64, u64)> {
     let divided = description.annex.divided?;
-    Some((divided.body, divided.part_count(description.meta.len)))
+    Some((divided.body_id, divided.part_count(description.meta.len)))
 }
 
 impl EvictionContext {
     fn resolve_orphan(&self, orphan: &Orphan) -> Option<(u64, u64)> {
         match *orphan {
             Orphan::Body { body, parts } => Some((body, parts)),
-            Orphan::Record { leader, version } => {
+            Orphan::Record { leader: first_region, version } => {
                 let description = self
                     .catalog
                     .descriptions
                     .find(version)
                     .or_else(|| self.reads.load_header_blocking(version).ok());
-                self.catalog.segments.pins.unpin(leader);
+                self.catalog.segments.pins.unpin(first_region);
                 description.as_deref().and_then(body_and_part_count)
             }
             Orphan::Search(_) => None,
@@ -182,7 +186,9 @@ mod tests {
         let engine = cache.engine();
         let description = engine.reads.peek("first").await.expect("read").expect("stored");
         let (body, of_first) = body_and_part_count(&description).expect("in parts");
-        device.fail_writes(engine.disk.layout.journal[0]..engine.disk.layout.checkpoint[0]);
+        device.fail_writes(
+            engine.disk.layout.journal_offsets[0]..engine.disk.layout.checkpoint_offsets[0],
+        );
         engine.catalog.orphans.push(Orphan::Body { body, parts: of_first });
         // The write of another thread may be refused first, so only the turn of a further orphan shows that this one was tried.
         engine.catalog.orphans.push(Orphan::Body { body, parts: 0 });

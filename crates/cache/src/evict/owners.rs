@@ -37,23 +37,24 @@ pub(super) struct VictimObject {
 impl VictimObject {
     /// Whether every part of the body has a nonzero use count.
     pub(super) fn is_used(&self) -> bool {
-        let mut parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
-        parts.all(|(_, at)| at.freq() > 0)
+        let mut parts =
+            self.extents.iter().filter(|(_, location)| location.role() == ExtentRole::Part);
+        parts.all(|(_, location)| location.freq() > 0)
     }
 
     /// Builds the index change that removes the object's header. It must be committed before [`Self::part_removals`].
     pub(super) fn header_removal(&self) -> IndexChange {
-        let current = ExpectedExtent::Is(Some(self.record.location()));
-        let why = RemovalCause::Evicted { key: self.record.meta.key.clone() };
-        IndexChange::Remove { hash: self.record.hash, current, why }
+        let expected = ExpectedExtent::Is(Some(self.record.location()));
+        let cause = RemovalCause::Evicted { key: self.record.meta.key.clone() };
+        IndexChange::Remove { hash: self.record.hash, current: expected, why: cause }
     }
 
     /// Builds the index changes that remove the object's body parts. This is not left to background cleanup, because eviction must already
     /// see their space as dead when it chooses the next segment.
     pub(super) fn part_removals(&self) -> Vec<IndexChange> {
-        let parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
+        let parts = self.extents.iter().filter(|(_, location)| location.role() == ExtentRole::Part);
         let hashes: Vec<u64> = parts.map(|(hash, _)| *hash).collect();
-        hashes.chunks(PARTS_PER_BATCH).map(|some| IndexChange::DropParts(some.to_vec())).collect()
+        hashes.chunks(PARTS_PER_BATCH).map(|batch| IndexChange::DropParts(batch.to_vec())).collect()
     }
 }
 
@@ -61,11 +62,15 @@ impl EvictionContext {
     /// Opens the object whose body includes `part`. Returns `None` if that object was removed or replaced.
     pub(super) fn owner_of(&self, part: &Description) -> Option<Object> {
         let hash = owner_hash(part)?;
-        let now = self.catalog.index.find(hash).filter(|now| now.role() == ExtentRole::Divided)?;
-        let record = Object::pin_latest(&self.reads, hash, now)?;
+        let location = self
+            .catalog
+            .index
+            .find(hash)
+            .filter(|location| location.role() == ExtentRole::Divided)?;
+        let record = Object::pin_latest(&self.reads, hash, location)?;
         // Compare the body IDs, because the key may have been overwritten with a different body.
-        let body = record.description().annex.divided.map(|divided| divided.body);
-        (body == parse_body_id(&part.meta.key)).then_some(record)
+        let body_id = record.description().annex.divided.map(|divided| divided.body_id);
+        (body_id == parse_body_id(&part.meta.key)).then_some(record)
     }
 
     /// Groups body `parts` by the object that owns them, omitting parts whose object cannot be found. `seq` is the sequence number of the
@@ -76,20 +81,22 @@ impl EvictionContext {
         parts: impl Iterator<Item = IndexEntry>,
     ) -> Vec<PartOwner> {
         let mut owners: Vec<PartOwner> = Vec::new();
-        let mut by_body = HashMap::new();
+        let mut index_by_body = HashMap::new();
         for (hash, location) in parts {
             let version = Version { unit: location.unit(), seq };
-            let known = self.catalog.descriptions.find(version);
-            let Some(part) = known.or_else(|| self.reads.load_header_blocking(version).ok()) else {
+            let cached = self.catalog.descriptions.find(version);
+            let Some(part) = cached.or_else(|| self.reads.load_header_blocking(version).ok())
+            else {
                 continue;
             };
-            let at = by_body.entry(parse_body_id(&part.meta.key)).or_insert_with(|| {
-                let record = self.owner_of(&part)?.description().clone();
-                owners.push(PartOwner { record, parts: Vec::new() });
-                Some(owners.len() - 1)
-            });
-            if let Some(at) = *at {
-                owners[at].parts.push((hash, location));
+            let owner_index =
+                index_by_body.entry(parse_body_id(&part.meta.key)).or_insert_with(|| {
+                    let record = self.owner_of(&part)?.description().clone();
+                    owners.push(PartOwner { record, parts: Vec::new() });
+                    Some(owners.len() - 1)
+                });
+            if let Some(owner_index) = *owner_index {
+                owners[owner_index].parts.push((hash, location));
             }
         }
         owners
@@ -98,10 +105,12 @@ impl EvictionContext {
     /// Moves the use count from a large object's header to all parts of its body. A part with a higher count is unchanged.
     pub(super) fn move_use_count_to_parts(&self, record: &Description) {
         let index = &self.catalog.index;
-        let Some(now) = index.find(record.hash).filter(|now| now.freq() > 0) else { return };
-        index.set_use_count(record.hash, now, 0);
+        let Some(location) = index.find(record.hash).filter(|location| location.freq() > 0) else {
+            return;
+        };
+        index.set_use_count(record.hash, location, 0);
         for (hash, part) in self.parts_of(record) {
-            index.set_use_count(hash, part, part.freq().max(now.freq()));
+            index.set_use_count(hash, part, part.freq().max(location.freq()));
         }
     }
 
@@ -117,18 +126,19 @@ impl EvictionContext {
     /// Returns the current metadata of the object that `record` describes. A metadata update may have written a new header for the same
     /// body. Returns `None` if the object was removed or now has a different body.
     fn current_description(&self, record: &Arc<Description>) -> Option<Arc<Description>> {
-        let now = self.catalog.index.find(record.hash)?;
-        if now.is_same_extent(record.location()) {
+        let location = self.catalog.index.find(record.hash)?;
+        if location.is_same_extent(record.location()) {
             return Some(record.clone());
         }
-        let renewed = Object::pin_latest(&self.reads, record.hash, now)?.description().clone();
+        let renewed = Object::pin_latest(&self.reads, record.hash, location)?.description().clone();
         (renewed.annex.divided == record.annex.divided).then_some(renewed)
     }
 
     fn parts_of(&self, record: &Description) -> impl Iterator<Item = IndexEntry> {
         let len = record.meta.len;
         let hashes = record.annex.divided.into_iter().flat_map(move |divided| {
-            (0..divided.part_count(len)).map(move |part| self.catalog.part_hash(divided.body, part))
+            (0..divided.part_count(len))
+                .map(move |part| self.catalog.part_hash(divided.body_id, part))
         });
         hashes.filter_map(|hash| Some((hash, self.catalog.index.find(hash)?)))
     }

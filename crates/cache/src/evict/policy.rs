@@ -56,24 +56,28 @@ pub enum Reason {
 const MIN_DEAD_FRACTION: (u64, u64) = (1, 4);
 
 /// Chooses up to `count` segments to free. Prefers segments without live objects, then one segment worth compacting, then the oldest
-/// segments. A segment is compacted only if its live objects fit into `room` bytes.
+/// segments. A segment is compacted only if its live objects fit into `free_bytes` bytes.
 #[doc(hidden)]
 pub fn victims(
     segments: &[SegmentView],
-    total: u32,
+    total_regions: u32,
     region_bytes: u64,
     count: u32,
-    room: u64,
+    free_bytes: u64,
 ) -> Vec<Victim> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let mut idle: Vec<&SegmentView> = segments
+    let mut idle_segments: Vec<&SegmentView> = segments
         .iter()
         .filter(|segment| !segment.pinned && !segment.open && !segment.draining)
         .collect();
-    let victims = |chosen: &mut dyn Iterator<Item = &&SegmentView>, reason| -> Vec<Victim> {
-        chosen.take(count).map(|segment| Victim { leader: segment.first_region, reason }).collect()
+    let victims = |candidates: &mut dyn Iterator<Item = &&SegmentView>, reason| -> Vec<Victim> {
+        candidates
+            .take(count)
+            .map(|segment| Victim { leader: segment.first_region, reason })
+            .collect()
     };
-    let dead = victims(&mut idle.iter().filter(|segment| segment.live_bytes == 0), Reason::Dead);
+    let dead =
+        victims(&mut idle_segments.iter().filter(|segment| segment.live_bytes == 0), Reason::Dead);
     if !dead.is_empty() {
         return dead;
     }
@@ -82,40 +86,46 @@ pub fn victims(
         // Compares shares in thousandths, so that the sizes of segments do not matter.
         bytes.saturating_sub(segment.live_bytes).saturating_mul(1000) / bytes
     };
-    let sparsest = idle
+    let sparsest = idle_segments
         .iter()
-        .filter(|segment| segment.live_bytes <= room)
+        .filter(|segment| segment.live_bytes <= free_bytes)
         .max_by_key(|segment| dead_share(segment));
     if let Some(segment) = sparsest
         .filter(|segment| dead_share(segment) * MIN_DEAD_FRACTION.1 >= 1000 * MIN_DEAD_FRACTION.0)
     {
         return victims(&mut std::iter::once(segment), Reason::Sparse);
     }
-    sort_by_eviction_order(&mut idle, segments, total);
-    victims(&mut idle.iter(), Reason::Oldest)
+    sort_by_eviction_order(&mut idle_segments, segments, total_regions);
+    victims(&mut idle_segments.iter(), Reason::Oldest)
 }
 
-/// Sorts `some` into eviction order, following S3-FIFO. Probation segments (new objects) come first, unless they take at most a tenth of
-/// the `total` regions. Within each queue, the oldest segment comes first.
-fn sort_by_eviction_order(some: &mut [&SegmentView], all: &[SegmentView], total: u32) {
-    let probation: u32 =
-        all.iter().filter(|segment| !segment.main).map(|segment| segment.regions).sum();
-    let main_first = u64::from(probation) * 10 <= u64::from(total);
-    some.sort_by_key(|segment| (segment.main != main_first, segment.age));
+/// Sorts `candidates` into eviction order, following S3-FIFO. Probation segments (new objects) come first, unless they take at most a tenth of
+/// the `total_regions` regions. Within each queue, the oldest segment comes first.
+fn sort_by_eviction_order(
+    candidates: &mut [&SegmentView],
+    all_segments: &[SegmentView],
+    total_regions: u32,
+) {
+    let probation_regions: u32 =
+        all_segments.iter().filter(|segment| !segment.main).map(|segment| segment.regions).sum();
+    let main_first = u64::from(probation_regions) * 10 <= u64::from(total_regions);
+    candidates.sort_by_key(|segment| (segment.main != main_first, segment.age));
 }
 
 /// Finds the range of `regions` adjacent regions (allocation units of the cache file) that is cheapest to free. A free region costs
 /// nothing. An occupied region costs more the later it comes in the eviction order. Segments that are in use cannot be freed, so their
 /// regions are excluded. Returns `None` if no range qualifies.
-pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Range<u32>> {
+pub fn pick_run(segments: &[SegmentView], total_regions: u32, regions: u32) -> Option<Range<u32>> {
     let mut by_age: Vec<&SegmentView> = segments.iter().collect();
-    sort_by_eviction_order(&mut by_age, segments, total);
+    sort_by_eviction_order(&mut by_age, segments, total_regions);
     // Assign a cost to each region: 0 if it is free, and `None` if its segment is busy and cannot be freed.
-    let mut costs: Vec<Option<u64>> = vec![Some(0); total as usize];
+    let mut costs: Vec<Option<u64>> = vec![Some(0); total_regions as usize];
     for (rank, segment) in (1u64..).zip(by_age) {
-        let taken = segment.pinned || segment.open || segment.draining;
-        for region in segment.first_region..(segment.first_region + segment.regions).min(total) {
-            costs[region as usize] = (!taken).then_some(rank * rank);
+        let is_busy = segment.pinned || segment.open || segment.draining;
+        for region in
+            segment.first_region..(segment.first_region + segment.regions).min(total_regions)
+        {
+            costs[region as usize] = (!is_busy).then_some(rank * rank);
         }
     }
     cheapest_range(&costs, regions)
@@ -125,20 +135,24 @@ pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Ra
 fn cheapest_range(costs: &[Option<u64>], len: u32) -> Option<Range<u32>> {
     let len_usize = len as usize;
     let mut sum = 0u64;
-    let mut impossible = 0usize;
+    let mut blocked_count = 0usize;
     let mut best: Option<(u64, u32)> = None;
-    for (end, entering) in (1u32..).zip(costs) {
-        match entering {
+    for (end, entering_cost) in (1u32..).zip(costs) {
+        match entering_cost {
             Some(cost) => sum += cost,
-            None => impossible += 1,
+            None => blocked_count += 1,
         }
-        if let Some(leaving) = (end as usize).checked_sub(len_usize + 1) {
-            match costs[leaving] {
+        if let Some(leaving_index) = (end as usize).checked_sub(len_usize + 1) {
+            match costs[leaving_index] {
                 Some(cost) => sum -= cost,
-                None => impossible -= 1,
+                None => blocked_count -= 1,
             }
         }
-        if end >= len && impossible == 0 && sum > 0 && best.is_none_or(|(least, _)| sum < least) {
+        if end >= len
+            && blocked_count == 0
+            && sum > 0
+            && best.is_none_or(|(lowest_sum, _)| sum < lowest_sum)
+        {
             best = Some((sum, end - len));
         }
     }

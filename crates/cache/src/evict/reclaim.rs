@@ -51,8 +51,8 @@ const MIN_PROBATION_PERCENT: u64 = 5;
 
 /// Runs the eviction thread until [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop) is called.
 pub(crate) fn run(eviction: &Arc<EvictionContext>) {
-    let evacuation = match Evacuator::new(eviction) {
-        Ok(evacuation) => evacuation,
+    let evacuator = match Evacuator::new(eviction) {
+        Ok(evacuator) => evacuator,
         Err(error) => {
             return tracing::error!(%error, "the reclaimer could not allocate its copy buffer and has stopped, so no space will be freed; restart with more memory");
         }
@@ -61,19 +61,21 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
         eviction,
         catalog: &eviction.catalog,
         segments: &eviction.catalog.segments,
-        draining: Vec::new(),
-        evacuation,
+        draining_segments: Vec::new(),
+        evacuator,
         survey: SegmentSurvey::new(&eviction.catalog),
         allowance: CopyAllowance::new(eviction.disk.layout.capacity()),
-        was_crowded: false,
-        in_vain_since: None,
+        warned_index_full: false,
+        no_progress_since: None,
     };
-    while let Some(work) = eviction.catalog.segments.demand.wait(!reclaimer.draining.is_empty()) {
+    while let Some(work) =
+        eviction.catalog.segments.demand.wait(!reclaimer.draining_segments.is_empty())
+    {
         reclaimer.free_drained();
         match work {
             ReclaimWork::Reserve(len) => reclaimer.serve_waiting_writer(len),
             ReclaimWork::FreeAhead => {
-                reclaimer.in_vain_since = None;
+                reclaimer.no_progress_since = None;
                 reclaimer.free_in_advance();
             }
         }
@@ -85,64 +87,64 @@ struct Reclaimer<'a> {
     catalog: &'a Catalog,
     segments: &'a Arc<SegmentAllocator>,
     /// The segments that have been emptied, but cannot be reused until their last reader finishes.
-    draining: Vec<u32>,
-    evacuation: Evacuator<'a>,
+    draining_segments: Vec<u32>,
+    evacuator: Evacuator<'a>,
     survey: SegmentSurvey<'a>,
     allowance: CopyAllowance,
     /// Whether the warning about a full index has been logged.
-    was_crowded: bool,
+    warned_index_full: bool,
     /// When eviction first failed to make space for the waiting writers, and the number of attempts since. `None` while eviction succeeds.
-    in_vain_since: Option<(Instant, u32)>,
+    no_progress_since: Option<(Instant, u32)>,
 }
 
 impl<'a> Reclaimer<'a> {
     /// Reserves `len` bytes for the writer that has waited longest, evicting segments first if there is no free space.
     fn serve_waiting_writer(&mut self, len: u64) {
-        let in_vain_since = self.in_vain_since.take();
+        let no_progress_since = self.no_progress_since.take();
         if self.segments.serve_first_waiter() {
             return;
         }
         let regions = self.segments.space.lock().map.regions_for(len);
-        let made =
+        let emptied_segment =
             if regions == 1 { self.free_some(1) } else { self.free_adjacent_regions(regions) };
-        if made {
+        if emptied_segment {
             self.free_drained();
             // Retry at once if copied objects used up the freed space. If readers still pin that space, their release wakes this thread
             // instead.
             let is_served = self.segments.serve_first_waiter();
-            self.segments.demand.wake_again_if(!is_served && self.draining.is_empty());
+            self.segments.demand.wake_again_if(!is_served && self.draining_segments.is_empty());
             if is_served {
                 return;
             }
         }
         // Count the attempt as failed even if a segment was emptied. While readers pin all other segments, internal data can be moved
         // endlessly without gaining space.
-        let (since, turns) = in_vain_since.unwrap_or_else(|| (Instant::now(), 0));
-        self.in_vain_since = Some((since, turns.saturating_add(1)));
+        let (since, attempts) = no_progress_since.unwrap_or_else(|| (Instant::now(), 0));
+        self.no_progress_since = Some((since, attempts.saturating_add(1)));
         // Require many attempts as well as the timeout. On a slow disk, a few useful compactions can exceed the timeout.
-        let is_vain = turns > MAX_NO_PROGRESS_TURNS && since.elapsed() > NO_PROGRESS_TIMEOUT;
-        if !made || is_vain {
-            self.survey.kept.lower_excess_tolerance();
+        let is_stuck = attempts > MAX_NO_PROGRESS_TURNS && since.elapsed() > NO_PROGRESS_TIMEOUT;
+        if !emptied_segment || is_stuck {
+            self.survey.kept_segments.lower_excess_tolerance();
             self.eviction.unpin_unfinished(true);
             self.segments.demand.set_starved(true);
         }
-        if made && is_vain {
+        if emptied_segment && is_stuck {
             std::thread::sleep(NO_PROGRESS_DELAY);
         }
     }
 
     /// Frees segments in advance, until enough regions are free and the index is no longer nearly full.
     fn free_in_advance(&mut self) {
-        let target = low_watermark(self.catalog.layout.regions);
-        let entries = self.catalog.index.len();
-        for _ in 0..target {
-            let missing = target.saturating_sub(self.free_or_draining_regions());
-            let crowded = self.catalog.is_index_nearly_full();
-            self.warn_if_index_full(crowded);
-            if missing == 0 && !crowded {
+        let target_regions = low_watermark(self.catalog.layout.regions);
+        let initial_entries = self.catalog.index.len();
+        for _ in 0..target_regions {
+            let missing_regions = target_regions.saturating_sub(self.free_or_draining_regions());
+            let is_index_full = self.catalog.is_index_nearly_full();
+            self.warn_if_index_full(is_index_full);
+            if missing_regions == 0 && !is_index_full {
                 return;
             }
-            if !self.free_some(missing.clamp(1, MAX_FREED_PER_FLUSH)) {
+            if !self.free_some(missing_regions.clamp(1, MAX_FREED_PER_FLUSH)) {
                 return;
             }
             self.free_drained();
@@ -153,24 +155,25 @@ impl<'a> Reclaimer<'a> {
         // Return to serve waiting writers, and schedule another round only if it can help. Unevictable objects may leave the index nearly
         // full forever.
         let catalog = self.catalog;
-        let may_gain = catalog.index.len() < entries || catalog.keep_table().is_none();
+        let may_gain = catalog.index.len() < initial_entries || catalog.keep_table().is_none();
         catalog.segments.demand.wake_again_if(catalog.is_index_nearly_full() && may_gain);
     }
 
     fn free_or_draining_regions(&self) -> u32 {
         let map = &self.segments.space.lock().map;
-        let emptied = self.draining.iter().filter_map(|leader| map.segment(*leader));
-        map.free_regions() + emptied.map(|segment| segment.regions).sum::<u32>()
+        let emptied =
+            self.draining_segments.iter().filter_map(|first_region| map.segment(*first_region));
+        map.free_regions() + emptied.map(|segment| segment.region_count).sum::<u32>()
     }
 
-    fn warn_if_index_full(&mut self, crowded: bool) {
-        if crowded && !self.was_crowded {
+    fn warn_if_index_full(&mut self, is_index_full: bool) {
+        if is_index_full && !self.warned_index_full {
             tracing::warn!(
                 entries = self.catalog.index.len(),
                 "the index is full: the oldest objects are evicted although there is space; raise --index-memory, or make a new cache file if an earlier version made this one"
             );
         }
-        self.was_crowded |= crowded;
+        self.warned_index_full |= is_index_full;
     }
 
     /// Empties the next segment chosen for eviction. Segments without live objects are emptied in a batch of up to `count`. Returns `false`
@@ -178,69 +181,69 @@ impl<'a> Reclaimer<'a> {
     fn free_some(&mut self, count: u32) -> bool {
         self.eviction.unpin_unfinished(false);
         let catalog = self.catalog;
-        let _evicting = catalog.keeps.evicting.lock();
-        self.survey.kept.reload_keeps();
+        let _eviction_guard = catalog.keeps.eviction_lock.lock();
+        self.survey.kept_segments.reload_keeps();
         self.check_maybe_kept();
         // Disable compaction while the index is nearly full, because copying objects frees no index entries.
-        let crowded = catalog.is_index_nearly_full();
-        let free = u64::from(catalog.segments.space.lock().map.free_regions());
-        let mut wish = ChoiceLimits {
-            at_most: count as usize,
-            room: if crowded { 0 } else { free * catalog.layout.region_size },
+        let is_index_full = catalog.is_index_nearly_full();
+        let free_regions = u64::from(catalog.segments.space.lock().map.free_regions());
+        let mut limits = ChoiceLimits {
+            max_dead_segments: count as usize,
+            free_bytes: if is_index_full { 0 } else { free_regions * catalog.layout.region_size },
             probation_percent: catalog.ghosts.probation_percent(),
         };
-        let mut spared = 0;
-        let mut set_aside = 0;
+        let mut second_chances = 0;
+        let mut set_aside_count = 0;
         let mut failures = 0;
         while failures < MAX_FAILURES {
-            let turns = match self.survey.choose(wish) {
+            let turns = match self.survey.choose(limits) {
                 None => return false,
-                Some(ReclaimChoice::Dead(leaders)) => self.begin_evictions(&leaders),
-                Some(ReclaimChoice::Sparse(leader)) => {
-                    let mut turn = SegmentTurn::begin(self.eviction, leader);
+                Some(ReclaimChoice::Dead(first_regions)) => self.begin_evictions(&first_regions),
+                Some(ReclaimChoice::Sparse(first_region)) => {
+                    let mut turn = SegmentTurn::begin(self.eviction, first_region);
                     if let Some(turn) = &mut turn {
-                        self.survey.kept.protect_kept(turn);
+                        self.survey.kept_segments.protect_kept(turn);
                     }
                     turn.map(SegmentTurn::compact).into_iter().collect()
                 }
-                Some(ReclaimChoice::Oldest(leader)) => {
-                    let mut turn = SegmentTurn::begin(self.eviction, leader)
+                Some(ReclaimChoice::Oldest(first_region)) => {
+                    let mut turn = SegmentTurn::begin(self.eviction, first_region)
                         .map(SegmentTurn::gather_use_counts);
-                    if let Some(turn) =
-                        turn.take_if(|turn| spared < MAX_SECOND_CHANCES && turn.is_mostly_used())
-                    {
+                    if let Some(turn) = turn.take_if(|turn| {
+                        second_chances < MAX_SECOND_CHANCES && turn.is_mostly_used()
+                    }) {
                         if turn.segment.kind.is_main() {
-                            wish.probation_percent = MIN_PROBATION_PERCENT;
+                            limits.probation_percent = MIN_PROBATION_PERCENT;
                         }
                         turn.give_second_chance();
                         self.cancel_eviction(&turn.segment);
-                        spared += 1;
+                        second_chances += 1;
                         continue;
                     }
                     let Some(turn) = turn else {
                         failures += 1;
                         continue;
                     };
-                    let other_queue_first = if turn.segment.kind.is_main() { 0 } else { 100 };
-                    let Some(turn) = self.set_aside_or_select(turn, crowded) else {
-                        set_aside += 1;
-                        if set_aside == MAX_SET_ASIDE {
-                            wish.probation_percent = other_queue_first;
+                    let other_queue_percent = if turn.segment.kind.is_main() { 0 } else { 100 };
+                    let Some(turn) = self.set_aside_or_select(turn, is_index_full) else {
+                        set_aside_count += 1;
+                        if set_aside_count == MAX_SET_ASIDE {
+                            limits.probation_percent = other_queue_percent;
                         }
                         continue;
                     };
                     // If there is no room to copy this segment's protected objects, make the next attempt use the other queue.
-                    if !turn.kept.is_empty() {
-                        wish.probation_percent = other_queue_first;
+                    if !turn.kept_hashes.is_empty() {
+                        limits.probation_percent = other_queue_percent;
                     }
                     vec![turn]
                 }
             };
-            if self.empty_segments(turns, crowded) {
+            if self.empty_segments(turns, is_index_full) {
                 return true;
             }
             // Not all objects could be copied. Disable compaction, so that the remaining attempts evict the oldest segment.
-            wish.room = 0;
+            limits.free_bytes = 0;
             failures += 1;
         }
         false
@@ -250,17 +253,17 @@ impl<'a> Reclaimer<'a> {
     /// It would otherwise inflate the main queue, which is meant for reused objects, and would stay there after the protection ends.
     fn check_maybe_kept(&mut self) {
         for _ in 0..MAX_KEPT_SCANS_PER_CALL {
-            let Some(leader) = self.survey.next_maybe_kept() else { return };
+            let Some(first_region) = self.survey.next_maybe_kept() else { return };
             // Do not demote a pinned segment. It may hold parts of an unfinished upload, which the scan misses because they are not in the
             // index yet.
-            let is_pinned = self.segments.pins.is_pinned(leader);
-            let Some(mut turn) = SegmentTurn::begin(self.eviction, leader) else { continue };
-            let kept = &mut self.survey.kept;
-            let content = kept.protect_kept(&mut turn);
-            if kept.is_nearly_all_kept(&turn.segment, &content) {
-                kept.set_aside(leader, content);
+            let is_pinned = self.segments.pins.is_pinned(first_region);
+            let Some(mut turn) = SegmentTurn::begin(self.eviction, first_region) else { continue };
+            let kept_segments = &mut self.survey.kept_segments;
+            let content = kept_segments.protect_kept(&mut turn);
+            if kept_segments.is_nearly_all_kept(&turn.segment, &content) {
+                kept_segments.set_aside(first_region, content);
             } else if !is_pinned {
-                kept.demote(leader);
+                kept_segments.demote(first_region);
             }
             self.cancel_eviction(&turn.segment);
         }
@@ -268,32 +271,36 @@ impl<'a> Reclaimer<'a> {
 
     /// Empties `regions` adjacent regions, choosing the range that is cheapest to evict. Returns `false` if no segment could be emptied.
     fn free_adjacent_regions(&mut self, regions: u32) -> bool {
-        let _evicting = self.catalog.keeps.evicting.lock();
-        self.survey.kept.reload_keeps();
-        let leaders = self.survey.choose_run(regions);
-        let turns = self.begin_evictions(&leaders);
+        let _eviction_guard = self.catalog.keeps.eviction_lock.lock();
+        self.survey.kept_segments.reload_keeps();
+        let first_regions = self.survey.choose_run(regions);
+        let turns = self.begin_evictions(&first_regions);
         self.empty_segments(turns, false)
     }
 
-    /// Starts to evict the given segments, even if their objects were recently used. `leaders` identifies each segment by its first region.
+    /// Starts to evict the given segments, even if their objects were recently used. `first_regions` identifies each segment by its first region.
     /// Skips segments that are full of unevictable objects.
-    fn begin_evictions(&mut self, leaders: &[u32]) -> Vec<SegmentTurn<'a>> {
+    fn begin_evictions(&mut self, first_regions: &[u32]) -> Vec<SegmentTurn<'a>> {
         let eviction = self.eviction;
-        let turns = leaders.iter().filter_map(|leader| SegmentTurn::begin(eviction, *leader));
+        let turns = first_regions
+            .iter()
+            .filter_map(|first_region| SegmentTurn::begin(eviction, *first_region));
         turns.filter_map(|turn| self.set_aside_or_select(turn.gather_use_counts(), false)).collect()
     }
 
     /// Chooses which objects to copy out of `turn`'s segment before it is freed. If the segment is full of protected objects, excludes it
-    /// from eviction instead and returns `None`. `for_index` is true if the goal is to free index entries rather than disk space.
+    /// from eviction instead and returns `None`. `is_index_full` is true if the goal is to free index entries rather than disk space.
     fn set_aside_or_select(
         &mut self,
         mut turn: SegmentTurn<'a>,
-        for_index: bool,
+        is_index_full: bool,
     ) -> Option<SegmentTurn<'a>> {
-        let kept = &mut self.survey.kept;
-        let content = kept.protect_kept(&mut turn);
-        if kept.is_nearly_all_kept(&turn.segment, &content) || for_index && turn.is_all_kept() {
-            kept.set_aside(turn.segment.first, content);
+        let kept_segments = &mut self.survey.kept_segments;
+        let content = kept_segments.protect_kept(&mut turn);
+        if kept_segments.is_nearly_all_kept(&turn.segment, &content)
+            || is_index_full && turn.is_all_kept()
+        {
+            kept_segments.set_aside(turn.segment.first_region, content);
             self.cancel_eviction(&turn.segment);
             return None;
         }
@@ -301,33 +308,35 @@ impl<'a> Reclaimer<'a> {
     }
 
     /// Copies the surviving objects out of the segments in `turns`, evicts the other objects, and frees the segments with one flush.
-    /// `for_index` is true if the goal is to free index entries. Returns `false` if no segment was emptied.
-    fn empty_segments(&mut self, mut turns: Vec<SegmentTurn<'_>>, for_index: bool) -> bool {
+    /// `is_index_full` is true if the goal is to free index entries. Returns `false` if no segment was emptied.
+    fn empty_segments(&mut self, mut turns: Vec<SegmentTurn<'_>>, is_index_full: bool) -> bool {
         let eviction = self.eviction;
         turns.retain(|turn| self.evacuate(turn));
-        let losers = turns
+        let victims = turns
             .iter()
             .flat_map(|turn| turn.victims().into_iter().map(|evicted| (evicted, &turn.segment)));
-        let losers: Vec<(VictimObject, &Segment)> = losers.collect();
+        let victims: Vec<(VictimObject, &Segment)> = victims.collect();
         let mut changes: Vec<IndexChange> =
-            losers.iter().map(|(loser, _)| loser.header_removal()).collect();
-        changes.extend(losers.iter().flat_map(|(loser, _)| loser.part_removals()));
-        let first_free = changes.len();
-        for Segment { seq, first, .. } in turns.iter().map(|turn| &turn.segment) {
+            victims.iter().map(|(victim, _)| victim.header_removal()).collect();
+        changes.extend(victims.iter().flat_map(|(victim, _)| victim.part_removals()));
+        let first_free_change = changes.len();
+        for Segment { seq, first_region: first, .. } in turns.iter().map(|turn| &turn.segment) {
             if let Some(segment) = eviction.catalog.segments.space.lock().map.segment_mut(*first) {
-                segment.freeing = true;
+                segment.is_freeing = true;
             }
             changes.push(IndexChange::Free { seq: *seq, first: *first });
         }
         let changes = changes.into_iter().map(|change| (change, None)).collect();
-        let applied = eviction.committer.commit_batch_blocking(changes);
-        for ((loser, segment), _) in losers.into_iter().zip(&applied).filter(|(_, is)| **is) {
-            self.add_ghost(loser.record.hash, loser.record.meta.len, loser.is_used(), segment);
-            eviction.catalog.counters.index_evictions.add(u64::from(for_index));
-            self.survey.add_evicted_bytes(&loser.extents);
+        let outcomes = eviction.committer.commit_batch_blocking(changes);
+        for ((victim, segment), _) in
+            victims.into_iter().zip(&outcomes).filter(|(_, was_applied)| **was_applied)
+        {
+            self.add_ghost(victim.record.hash, victim.record.meta.len, victim.is_used(), segment);
+            eviction.catalog.counters.index_evictions.add(u64::from(is_index_full));
+            self.survey.add_evicted_bytes(&victim.extents);
         }
-        let mut any = false;
-        for (turn, is_freed) in turns.into_iter().zip(&applied[first_free..]) {
+        let mut emptied_any = false;
+        for (turn, is_freed) in turns.into_iter().zip(&outcomes[first_free_change..]) {
             if !is_freed {
                 tracing::error!(
                     "the freeing of a segment could not be journaled; its space is not reused yet"
@@ -337,14 +346,14 @@ impl<'a> Reclaimer<'a> {
             }
             for (hash, location) in turn.extents {
                 if eviction.catalog.index.remove_if(hash, location) && !location.is_internal() {
-                    self.record_eviction(hash, location, &turn.segment, for_index);
+                    self.record_eviction(hash, location, &turn.segment, is_index_full);
                     eviction.catalog.queue_orphaned_parts(location);
                 }
             }
-            self.draining.push(turn.segment.first);
-            any = true;
+            self.draining_segments.push(turn.segment.first_region);
+            emptied_any = true;
         }
-        any
+        emptied_any
     }
 
     /// Copies the objects that survive eviction out of a segment. If any data that must survive might have been left behind, cancels the
@@ -353,13 +362,13 @@ impl<'a> Reclaimer<'a> {
         let segments = self.segments;
         // Start copying only if all protected objects fit. A partial copy would use up the last free regions, and leave no room to empty
         // any other segment.
-        let free = u64::from(segments.space.lock().map.free_regions().max(1));
-        let has_room = turn.kept_bytes <= free * self.catalog.layout.region_size;
+        let free_regions = u64::from(segments.space.lock().map.free_regions().max(1));
+        let has_room = turn.kept_bytes <= free_regions * self.catalog.layout.region_size;
         let may_empty = has_room && !turn.may_hide_kept;
         if may_empty {
-            segments.pins.mark_draining(turn.segment.first);
+            segments.pins.mark_draining(turn.segment.first_region);
             segments.space.lock().map.set_copying_live(turn.is_compaction);
-            self.evacuation.run(turn);
+            self.evacuator.run(turn);
             segments.space.lock().map.set_copying_live(false);
         }
         let is_stuck = !may_empty || turn.is_stuck();
@@ -368,9 +377,9 @@ impl<'a> Reclaimer<'a> {
             if has_room && turn.may_hide_kept {
                 // A read failed. Move the segment to the back of its queue without marking it as stuck, so that it can be compacted once
                 // reads work again.
-                segments.space.lock().map.mark_newest(turn.segment.first);
+                segments.space.lock().map.mark_newest(turn.segment.first_region);
             } else {
-                self.survey.mark_stuck(turn.segment.first);
+                self.survey.mark_stuck(turn.segment.first_region);
             }
         }
         !is_stuck
@@ -379,17 +388,23 @@ impl<'a> Reclaimer<'a> {
     /// Cancels the eviction of `segment`, and returns it to normal use.
     fn cancel_eviction(&self, segment: &Segment) {
         let mut space = self.segments.space.lock();
-        if let Some(segment) = space.map.segment_mut(segment.first) {
-            segment.draining = false;
-            segment.freeing = false;
+        if let Some(segment) = space.map.segment_mut(segment.first_region) {
+            segment.is_draining = false;
+            segment.is_freeing = false;
         }
-        self.segments.pins.seal(segment.first);
+        self.segments.pins.seal(segment.first_region);
     }
 
-    fn record_eviction(&self, hash: u64, location: Location, segment: &Segment, for_index: bool) {
+    fn record_eviction(
+        &self,
+        hash: u64,
+        location: Location,
+        segment: &Segment,
+        is_index_full: bool,
+    ) {
         let catalog = self.catalog;
         catalog.counters.evictions.add(1);
-        catalog.counters.index_evictions.add(u64::from(for_index));
+        catalog.counters.index_evictions.add(u64::from(is_index_full));
         self.add_ghost(hash, location.size_units() * UNIT_BYTES, location.freq() > 0, segment);
         let version = Version { unit: location.unit(), seq: segment.seq };
         if let Some(description) = catalog.descriptions.find(version) {
@@ -400,22 +415,22 @@ impl<'a> Reclaimer<'a> {
 
     fn add_ghost(&self, hash: u64, bytes: u64, is_used: bool, segment: &Segment) {
         let from_main = segment.kind.is_main();
-        let unused_since = (!is_used).then_some(segment.age);
+        let unused_since = (!is_used).then_some(segment.eviction_order);
         self.catalog.ghosts.add(EvictedObject { hash, bytes, from_main, unused_since });
     }
 
     /// Frees the emptied segments that have no readers any more.
     fn free_drained(&mut self) {
         let segments = self.segments;
-        self.draining.retain(|leader| {
+        self.draining_segments.retain(|first_region| {
             // Free the segment in the pin table first, which keeps new readers out. Only then free it in the space map, which lets writers
             // reuse it.
-            let freed = segments.pins.try_free(*leader);
-            if freed {
-                segments.last_hits.forget(*leader);
-                segments.space.lock().map.free(*leader);
+            let is_freed = segments.pins.try_free(*first_region);
+            if is_freed {
+                segments.last_hits.forget(*first_region);
+                segments.space.lock().map.free(*first_region);
             }
-            !freed
+            !is_freed
         });
     }
 }

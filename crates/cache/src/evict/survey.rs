@@ -13,9 +13,9 @@ use crate::state::catalog::Catalog;
 pub(super) struct SegmentSurvey<'a> {
     catalog: &'a Catalog,
     order: ReclaimOrder,
-    pub(super) kept: KeptSegments<'a>,
+    pub(super) kept_segments: KeptSegments<'a>,
     /// Segments that were still being written at the last [`Self::refresh_order`]. They are added to `order` once they are closed.
-    open: BTreeSet<u32>,
+    open_segments: BTreeSet<u32>,
     /// The segments that may be full of eviction-protected objects, each identified by its first region (allocation unit). A later scan
     /// decides whether to exclude them from eviction.
     maybe_kept: BTreeSet<u32>,
@@ -32,24 +32,25 @@ struct History {
     evicted_bytes: u64,
     /// The segment's live bytes when an attempt to empty it last failed, if any. Compaction is not retried until the live bytes fall below
     /// this value, because a failed compaction falls back to evicting live objects.
-    stuck_at: Option<u64>,
+    stuck_live_bytes: Option<u64>,
 }
 
 impl<'a> SegmentSurvey<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
-        let kept = KeptSegments::new(catalog);
+        let kept_segments = KeptSegments::new(catalog);
         let mut maybe_kept = BTreeSet::new();
         if catalog.keep_table().is_some() {
             // Rescan the main queue's large-object segments, because the file does not record which of them were excluded from eviction.
             let map = &catalog.segments.space.lock().map;
-            let main = map.segments().filter(|segment| segment.kind == SegmentClass::LargeMain);
-            maybe_kept.extend(main.map(|segment| segment.first));
+            let main_segments =
+                map.segments().filter(|segment| segment.kind == SegmentClass::LargeMain);
+            maybe_kept.extend(main_segments.map(|segment| segment.first_region));
         }
         Self {
             catalog,
             order: ReclaimOrder::default(),
-            kept,
-            open: BTreeSet::new(),
+            kept_segments,
+            open_segments: BTreeSet::new(),
             maybe_kept,
             histories: HashMap::new(),
         }
@@ -62,10 +63,10 @@ impl<'a> SegmentSurvey<'a> {
     }
 
     /// Chooses the segments to free next. If no segment qualifies, closes the partly filled segments that are not in use, and tries again.
-    pub(super) fn choose(&mut self, wish: ChoiceLimits) -> Option<ReclaimChoice> {
-        self.choose_closed(wish).or_else(|| {
+    pub(super) fn choose(&mut self, limits: ChoiceLimits) -> Option<ReclaimChoice> {
+        self.choose_closed(limits).or_else(|| {
             self.close_idle();
-            self.choose_closed(wish)
+            self.choose_closed(limits)
         })
     }
 
@@ -73,30 +74,31 @@ impl<'a> SegmentSurvey<'a> {
     /// This scans all segments, but is needed only if the region size is at most 1 MiB.
     pub(super) fn choose_run(&mut self, regions: u32) -> Vec<u32> {
         let catalog = self.catalog;
-        let pick = |kept: &KeptSegments<'_>| {
+        let pick = |kept_segments: &KeptSegments<'_>| {
             let map = &catalog.segments.space.lock().map;
-            let is_full = |gain: u64| gain < catalog.layout.region_size / 2;
+            let is_full =
+                |reclaimable_bytes: u64| reclaimable_bytes < catalog.layout.region_size / 2;
             let view = |segment: &Segment| SegmentView {
-                first_region: segment.first,
-                regions: segment.regions,
-                age: segment.age,
+                first_region: segment.first_region,
+                regions: segment.region_count,
+                age: segment.eviction_order,
                 main: segment.kind.is_main(),
                 live_bytes: segment.live_bytes,
-                pinned: catalog.segments.pins.is_pinned(segment.first)
-                    || kept.reclaimable_bytes(segment).is_some_and(is_full)
+                pinned: catalog.segments.pins.is_pinned(segment.first_region)
+                    || kept_segments.reclaimable_bytes(segment).is_some_and(is_full)
                         && segment.live_bytes > 0,
-                open: segment.open,
-                draining: segment.draining,
+                open: segment.is_open,
+                draining: segment.is_draining,
             };
             let views: Vec<SegmentView> = map.segments().map(view).collect();
             policy::pick_run(&views, catalog.layout.regions, regions).map(|run| map.leaders_in(run))
         };
-        let picked = pick(&self.kept).or_else(|| {
+        let first_regions = pick(&self.kept_segments).or_else(|| {
             self.refresh_order();
             self.close_idle();
-            pick(&self.kept)
+            pick(&self.kept_segments)
         });
-        picked.unwrap_or_default()
+        first_regions.unwrap_or_default()
     }
 
     /// Adds the sizes of an evicted object's `extents` to the `evicted_bytes` of their segments.
@@ -110,29 +112,33 @@ impl<'a> SegmentSurvey<'a> {
     }
 
     /// Records that a segment could not be emptied, and moves it to the back of its eviction queue.
-    pub(super) fn mark_stuck(&mut self, leader: u32) {
+    pub(super) fn mark_stuck(&mut self, first_region: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
-        map.mark_newest(leader);
-        if let Some(segment) = map.segment(leader) {
-            self.history(segment).stuck_at = Some(segment.live_bytes);
+        map.mark_newest(first_region);
+        if let Some(segment) = map.segment(first_region) {
+            self.history(segment).stuck_live_bytes = Some(segment.live_bytes);
         }
     }
 
-    fn choose_closed(&mut self, wish: ChoiceLimits) -> Option<ReclaimChoice> {
+    fn choose_closed(&mut self, limits: ChoiceLimits) -> Option<ReclaimChoice> {
         self.refresh_order();
         self.catalog.ghosts.update_queues(self.order.queues());
         let segments = &self.catalog.segments;
-        self.order.choose(wish, |leader| {
-            !segments.pins.is_pinned(leader) && !segments.pins.is_draining(leader)
+        self.order.choose(limits, |first_region| {
+            !segments.pins.is_pinned(first_region) && !segments.pins.is_draining(first_region)
         })
     }
 
     fn close_idle(&self) {
         let segments = &self.catalog.segments;
         let map = &mut segments.space.lock().map;
-        for leader in self.open.iter().filter(|leader| !segments.pins.is_pinned(**leader)) {
-            map.close(*leader);
-            segments.pins.seal(*leader);
+        for first_region in self
+            .open_segments
+            .iter()
+            .filter(|first_region| !segments.pins.is_pinned(**first_region))
+        {
+            map.close(*first_region);
+            segments.pins.seal(*first_region);
         }
     }
 
@@ -140,62 +146,67 @@ impl<'a> SegmentSurvey<'a> {
     /// processes every segment.
     fn refresh_order(&mut self) {
         let space = &self.catalog.segments.space;
-        for leader in std::mem::take(&mut self.open) {
-            space.lock().map.contents.note_changed(leader);
+        for first_region in std::mem::take(&mut self.open_segments) {
+            space.lock().map.contents.note_changed(first_region);
         }
         // Bound the loop, because writers may keep adding changed segments.
         for _ in 0..self.catalog.layout.regions {
             let map = &mut space.lock().map;
-            let Some(leader) = map.contents.next_changed() else { return };
-            let segment = map.segment(leader);
-            if self.histories.get(&leader).map(|history| history.seq)
+            let Some(first_region) = map.contents.next_changed() else { return };
+            let segment = map.segment(first_region);
+            if self.histories.get(&first_region).map(|history| history.seq)
                 != segment.map(|segment| segment.seq)
             {
-                self.histories.remove(&leader);
+                self.histories.remove(&first_region);
             }
-            if segment.is_some_and(|segment| segment.open) {
-                self.open.insert(leader);
+            if segment.is_some_and(|segment| segment.is_open) {
+                self.open_segments.insert(first_region);
             }
-            let closed = segment.filter(|segment| !segment.open);
-            if closed.is_some_and(|segment| {
-                segment.kind.is_kept() && self.kept.reclaimable_bytes(segment).is_none()
+            let closed_segment = segment.filter(|segment| !segment.is_open);
+            if closed_segment.is_some_and(|segment| {
+                segment.kind.is_kept() && self.kept_segments.reclaimable_bytes(segment).is_none()
             }) {
-                self.maybe_kept.insert(leader);
+                self.maybe_kept.insert(first_region);
             }
-            self.order.set(leader, closed.map(|segment| self.standing(map, segment)));
+            self.order.set(first_region, closed_segment.map(|segment| self.standing(map, segment)));
         }
     }
 
     fn standing(&self, map: &SpaceMap, segment: &Segment) -> SegmentStanding {
         let region_bytes = self.catalog.layout.region_size;
-        let bytes = u64::from(segment.regions) * region_bytes;
+        let bytes = u64::from(segment.region_count) * region_bytes;
         let live_bytes = segment.live_bytes;
-        let history = self.histories.get(&segment.first);
-        let is_stuck =
-            history.and_then(|history| history.stuck_at).is_some_and(|then| then <= live_bytes);
+        let history = self.histories.get(&segment.first_region);
+        let is_stuck = history
+            .and_then(|history| history.stuck_live_bytes)
+            .is_some_and(|stuck_live_bytes| stuck_live_bytes <= live_bytes);
         // Exclude the segment's unused tail from the gain, because the destination segment would have one too. Exclude at most half a
         // region, since a longer tail means that this segment was closed early.
-        let unused = (map.region_offset(segment.first) + bytes).saturating_sub(segment.cursor);
-        let no_gain = live_bytes
-            + unused.min(region_bytes / 2)
+        let unused_tail =
+            (map.region_offset(segment.first_region) + bytes).saturating_sub(segment.cursor);
+        let unreclaimable_bytes = live_bytes
+            + unused_tail.min(region_bytes / 2)
             + history.map_or(0, |history| history.evicted_bytes);
-        let kept_gain = self.kept.reclaimable_bytes(segment);
-        let gain_bytes =
-            if is_stuck { 0 } else { kept_gain.unwrap_or(bytes.saturating_sub(no_gain)) };
-        let age = segment.age;
+        let kept_reclaimable = self.kept_segments.reclaimable_bytes(segment);
+        let reclaimable_bytes = if is_stuck {
+            0
+        } else {
+            kept_reclaimable.unwrap_or(bytes.saturating_sub(unreclaimable_bytes))
+        };
+        let age = segment.eviction_order;
         let is_main = segment.kind.is_main();
         SegmentStanding {
             age,
             is_main,
-            is_set_aside: kept_gain.is_some(),
+            is_set_aside: kept_reclaimable.is_some(),
             bytes,
             live_bytes,
-            gain_bytes,
+            reclaimable_bytes,
         }
     }
 
     fn history(&mut self, segment: &Segment) -> &mut History {
-        let history = self.histories.entry(segment.first).or_default();
+        let history = self.histories.entry(segment.first_region).or_default();
         if history.seq != segment.seq {
             *history = History { seq: segment.seq, ..History::default() };
         }

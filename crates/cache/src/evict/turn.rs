@@ -27,9 +27,9 @@ pub(super) struct SegmentTurn<'a> {
     /// The index entries that point into the segment, sorted by file offset.
     pub(super) extents: Vec<IndexEntry>,
     /// The extents that must be copied before the segment is freed.
-    required: Vec<IndexEntry>,
+    required_extents: Vec<IndexEntry>,
     /// The key hashes of the segment's data that is protected from eviction. This data is copied to dedicated segments.
-    pub(super) kept: HashSet<u64>,
+    pub(super) kept_hashes: HashSet<u64>,
     /// The total size in bytes of the segment's data that is protected from eviction.
     pub(super) kept_bytes: u64,
     /// The index entries whose data is to be copied out of the segment. Each entry already holds the use count that its copy will get.
@@ -39,7 +39,7 @@ pub(super) struct SegmentTurn<'a> {
     /// The objects known to have parts in the segment, by the hashes of their keys.
     owners: HashMap<u64, PartOwner>,
     /// Parts of large bodies whose headers have not been read yet, so that their owning objects are unknown.
-    unread: Vec<IndexEntry>,
+    unread_parts: Vec<IndexEntry>,
     /// The cache's counter of failed disk reads, as it was when this eviction began. If the counter has risen since, the scan of the
     /// segment may have missed a protected object. The counter excludes failures caused by bad sectors.
     inconclusive_reads: u64,
@@ -53,45 +53,47 @@ struct Candidate<'a> {
     extents: &'a [IndexEntry],
     bytes: u64,
     object_bytes: u64,
-    uses: u64,
+    use_count: u64,
 }
 
 impl<'a> SegmentTurn<'a> {
-    /// Starts to evict the segment that begins at region `leader`, and marks it as draining. Returns `None` if the segment is gone, open
+    /// Starts to evict the segment that begins at region `first_region`, and marks it as draining. Returns `None` if the segment is gone, open
     /// for writing or already draining.
-    pub(super) fn begin(eviction: &'a EvictionContext, leader: u32) -> Option<Self> {
+    pub(super) fn begin(eviction: &'a EvictionContext, first_region: u32) -> Option<Self> {
         let catalog = &eviction.catalog;
         let mut space = catalog.segments.space.lock();
-        let segment =
-            space.map.segment_mut(leader).filter(|segment| !segment.draining && !segment.open)?;
-        segment.draining = true;
+        let segment = space
+            .map
+            .segment_mut(first_region)
+            .filter(|segment| !segment.is_draining && !segment.is_open)?;
+        segment.is_draining = true;
         let segment = segment.clone();
-        let hashes = space.map.contents.hashes(leader).to_vec();
+        let hashes = space.map.contents.hashes(first_region).to_vec();
         drop(space);
-        let is_here = |at: &Location| {
-            let regions = segment.first..segment.first + segment.regions;
-            at.seq_bits() == Location::seq_low(segment.seq)
-                && catalog.region_of(*at).is_some_and(|region| regions.contains(&region))
+        let is_in_segment = |location: &Location| {
+            let regions = segment.first_region..segment.first_region + segment.region_count;
+            location.seq_bits() == Location::seq_low(segment.seq)
+                && catalog.region_of(*location).is_some_and(|region| regions.contains(&region))
         };
-        let find = |hash: u64| Some((hash, catalog.index.find(hash).filter(is_here)?));
+        let find = |hash: u64| Some((hash, catalog.index.find(hash).filter(is_in_segment)?));
         let mut extents: Vec<IndexEntry> = hashes.into_iter().filter_map(find).collect();
-        extents.sort_unstable_by_key(|(hash, at)| (at.unit(), *hash));
+        extents.sort_unstable_by_key(|(hash, location)| (location.unit(), *hash));
         extents.dedup_by_key(|(hash, _)| *hash);
-        let (required, mut unread): (Vec<IndexEntry>, Vec<IndexEntry>) =
-            extents.iter().partition(|(hash, at)| catalog.is_unevictable(*hash, *at));
-        unread.retain(|(_, at)| at.role() == ExtentRole::Part);
+        let (required_extents, mut unread_parts): (Vec<IndexEntry>, Vec<IndexEntry>) =
+            extents.iter().partition(|(hash, location)| catalog.is_unevictable(*hash, *location));
+        unread_parts.retain(|(_, location)| location.role() == ExtentRole::Part);
         Some(Self {
             eviction,
             catalog,
             segment,
             extents,
-            required,
-            kept: HashSet::new(),
+            required_extents,
+            kept_hashes: HashSet::new(),
             kept_bytes: 0,
             copies: Vec::new(),
             is_compaction: false,
             owners: HashMap::new(),
-            unread,
+            unread_parts,
             inconclusive_reads: catalog.counters.inconclusive_reads.read(),
             may_hide_kept: false,
         })
@@ -107,34 +109,36 @@ impl<'a> SegmentTurn<'a> {
             bytes: extents.iter().map(|extent| bytes_of([extent]).next_multiple_of(align)).sum(),
             entries: extents.len() as u64,
         };
-        let mut headers = HeaderReader::new(self.eviction, &self.segment);
-        let whole = self.extents.iter().filter(|extent| match extent.1.role() {
+        let mut header_reader = HeaderReader::new(self.eviction, &self.segment);
+        let standalone_extents = self.extents.iter().filter(|extent| match extent.1.role() {
             ExtentRole::Internal => true,
             ExtentRole::Part => false,
-            ExtentRole::Object | ExtentRole::Divided => headers
+            ExtentRole::Object | ExtentRole::Divided => header_reader
                 .describe(extent.1)
                 .is_some_and(|description| is_kept(&description, footprint(&[**extent]))),
         });
-        let mut kept: Vec<IndexEntry> = whole.copied().collect();
+        let mut kept_extents: Vec<IndexEntry> = standalone_extents.copied().collect();
         let owners =
             self.owners.values().filter(|owner| is_kept(&owner.record, footprint(&owner.parts)));
-        kept.extend(owners.flat_map(|owner| &owner.parts));
-        self.kept = kept.iter().map(|(hash, _)| *hash).collect();
-        self.required.extend(kept.iter().filter(|(_, at)| at.role() != ExtentRole::Internal));
-        self.kept_bytes = footprint(&kept).bytes;
-        self.may_hide_kept = self.kept.len() < self.extents.len()
+        kept_extents.extend(owners.flat_map(|owner| &owner.parts));
+        self.kept_hashes = kept_extents.iter().map(|(hash, _)| *hash).collect();
+        self.required_extents.extend(
+            kept_extents.iter().filter(|(_, location)| location.role() != ExtentRole::Internal),
+        );
+        self.kept_bytes = footprint(&kept_extents).bytes;
+        self.may_hide_kept = self.kept_hashes.len() < self.extents.len()
             && self.catalog.counters.inconclusive_reads.read() != self.inconclusive_reads;
     }
 
     /// Whether the segment is non-empty and all its objects are protected from eviction.
     pub(super) fn is_all_kept(&self) -> bool {
-        !self.kept.is_empty() && self.kept.len() == self.extents.len()
+        !self.kept_hashes.is_empty() && self.kept_hashes.len() == self.extents.len()
     }
 
     /// Selects all live objects for copying, with their use counts unchanged.
     pub(super) fn compact(mut self) -> Self {
         let copies = self.extents.clone();
-        self.required.clone_from(&copies);
+        self.required_extents.clone_from(&copies);
         self.is_compaction = true;
         self.with_copies(copies)
     }
@@ -143,38 +147,43 @@ impl<'a> SegmentTurn<'a> {
     /// use count. A read increments only the header's count, so the parts can look unused. If a part's count is 0, this method therefore
     /// moves the header's count to all parts of the object.
     pub(super) fn gather_use_counts(mut self) -> Self {
-        self.find_owners(|at| at.freq() == 0);
+        self.find_owners(|location| location.freq() == 0);
         for owner in self.owners.values() {
             self.eviction.move_use_count_to_parts(&owner.record);
         }
         let parts = self.owners.values_mut().flat_map(|owner| &mut owner.parts);
-        for (hash, at) in self.extents.iter_mut().chain(&mut self.unread).chain(parts) {
-            let now = self.catalog.index.find(*hash).filter(|now| now.is_same_extent(*at));
-            *at = now.unwrap_or(*at);
+        for (hash, location) in self.extents.iter_mut().chain(&mut self.unread_parts).chain(parts) {
+            let current =
+                self.catalog.index.find(*hash).filter(|current| current.is_same_extent(*location));
+            *location = current.unwrap_or(*location);
         }
         self
     }
 
     /// Whether recently used or unevictable data fills so much of the segment that freeing it is not worth the copying.
     pub(super) fn is_mostly_used(&self) -> bool {
-        let is_used = |(_, at): &&IndexEntry| at.freq() > 0 || at.role() == ExtentRole::Divided;
-        let required = self.required.iter().filter(|extent| !is_used(extent));
+        let is_used = |(_, location): &&IndexEntry| {
+            location.freq() > 0 || location.role() == ExtentRole::Divided
+        };
+        let required = self.required_extents.iter().filter(|extent| !is_used(extent));
         bytes_of(self.extents.iter().filter(is_used).chain(required)) >= self.copy_limit()
     }
 
     /// Gives the segment a second chance: moves it to the back of the main eviction queue, and decrements each object's use count.
     pub(super) fn give_second_chance(&self) {
         let catalog = self.catalog;
-        for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != ExtentRole::Divided) {
-            catalog.index.decrement_use_count(*hash, *at);
+        for (hash, location) in
+            self.extents.iter().filter(|(_, location)| location.role() != ExtentRole::Divided)
+        {
+            catalog.index.decrement_use_count(*hash, *location);
         }
         let map = &mut catalog.segments.space.lock().map;
         if let Some(segment) =
-            map.segment_mut(self.segment.first).filter(|segment| !segment.kind.is_kept())
+            map.segment_mut(self.segment.first_region).filter(|segment| !segment.kind.is_kept())
         {
             segment.kind = segment.kind.to_main();
         }
-        map.mark_newest(self.segment.first);
+        map.mark_newest(self.segment.first_region);
     }
 
     /// Selects the recently used objects to copy out of the segment, within the byte budget `allowance`. Each copy's use count is
@@ -184,26 +193,28 @@ impl<'a> SegmentTurn<'a> {
         if !self.extents.is_empty() {
             allowance.refill(self.bytes());
         }
-        let whole =
+        let whole_objects =
             self.extents.chunks(1).filter(|extent| extent[0].1.role() == ExtentRole::Object);
-        let whole = whole.map(|extent| Candidate::new(extent, bytes_of(extent)));
-        let divided =
+        let whole_objects = whole_objects.map(|extent| Candidate::new(extent, bytes_of(extent)));
+        let divided_objects =
             self.owners.values().map(|owner| Candidate::new(&owner.parts, owner.record.meta.len));
-        let mut candidates: Vec<Candidate<'_>> = whole.chain(divided).collect();
+        let mut candidates: Vec<Candidate<'_>> = whole_objects.chain(divided_objects).collect();
         candidates.retain(|candidate| {
-            !candidate.extents.iter().any(|(hash, _)| self.kept.contains(hash))
+            !candidate.extents.iter().any(|(hash, _)| self.kept_hashes.contains(hash))
         });
-        candidates.sort_by_key(|candidate| (Reverse(candidate.uses), candidate.bytes));
+        candidates.sort_by_key(|candidate| (Reverse(candidate.use_count), candidate.bytes));
         // Always copy the headers of multi-part objects. They are tiny, and such an object is evicted only when one of its parts is.
-        let records = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Divided);
-        let mut copies: Vec<IndexEntry> = records.chain(&self.required).copied().collect();
-        let mut room = self.copy_limit();
-        for Candidate { extents, bytes, object_bytes, uses } in candidates {
-            if bytes <= room && allowance.try_spend(bytes, object_bytes, uses) {
-                room -= bytes;
-                let paid =
-                    |(hash, at): &IndexEntry| (*hash, at.with_freq(at.freq().saturating_sub(1)));
-                copies.extend(extents.iter().map(paid));
+        let records =
+            self.extents.iter().filter(|(_, location)| location.role() == ExtentRole::Divided);
+        let mut copies: Vec<IndexEntry> = records.chain(&self.required_extents).copied().collect();
+        let mut remaining_bytes = self.copy_limit();
+        for Candidate { extents, bytes, object_bytes, use_count } in candidates {
+            if bytes <= remaining_bytes && allowance.try_spend(bytes, object_bytes, use_count) {
+                remaining_bytes -= bytes;
+                let decrement_use = |(hash, location): &IndexEntry| {
+                    (*hash, location.with_freq(location.freq().saturating_sub(1)))
+                };
+                copies.extend(extents.iter().map(decrement_use));
             }
         }
         self.with_copies(copies)
@@ -211,41 +222,45 @@ impl<'a> SegmentTurn<'a> {
 
     /// Sets the data to copy out of the segment. Objects protected from eviction are copied first, because free space may run out.
     fn with_copies(self, mut copies: Vec<IndexEntry>) -> Self {
-        copies.sort_unstable_by_key(|(hash, at)| (!self.kept.contains(hash), at.unit()));
+        copies.sort_unstable_by_key(|(hash, location)| {
+            (!self.kept_hashes.contains(hash), location.unit())
+        });
         copies.dedup_by_key(|(hash, _)| *hash);
         Self { copies, ..self }
     }
 
     /// Whether data that must survive is still in the segment after copying, so that the segment cannot be freed.
     pub(super) fn is_stuck(&self) -> bool {
-        self.required.iter().any(|extent| self.is_still_in_place(extent))
+        self.required_extents.iter().any(|extent| self.is_still_in_place(extent))
     }
 
     /// The objects that must be evicted, because one of their parts was not copied.
     pub(super) fn victims(&self) -> Vec<VictimObject> {
-        let is_left =
+        let has_uncopied_part =
             |owner: &&PartOwner| owner.parts.iter().any(|part| self.is_still_in_place(part));
         self.owners
             .values()
-            .filter(is_left)
+            .filter(has_uncopied_part)
             .filter_map(|owner| self.eviction.collect_victim(owner))
             .collect()
     }
 
     fn find_owners(&mut self, is_wanted: impl Fn(Location) -> bool) {
-        let wanted = self.unread.extract_if(.., |(_, at)| is_wanted(*at));
-        for PartOwner { record, parts } in self.eviction.group_by_owner(self.segment.seq, wanted) {
-            let known = self.owners.entry(record.hash);
-            known.or_insert(PartOwner { record, parts: Vec::new() }).parts.extend(parts);
+        let selected_parts = self.unread_parts.extract_if(.., |(_, location)| is_wanted(*location));
+        for PartOwner { record, parts } in
+            self.eviction.group_by_owner(self.segment.seq, selected_parts)
+        {
+            let entry = self.owners.entry(record.hash);
+            entry.or_insert(PartOwner { record, parts: Vec::new() }).parts.extend(parts);
         }
     }
 
-    fn is_still_in_place(&self, (hash, at): &IndexEntry) -> bool {
-        self.catalog.index.find(*hash).is_some_and(|now| now.is_same_extent(*at))
+    fn is_still_in_place(&self, (hash, location): &IndexEntry) -> bool {
+        self.catalog.index.find(*hash).is_some_and(|current| current.is_same_extent(*location))
     }
 
     fn bytes(&self) -> u64 {
-        u64::from(self.segment.regions) * self.eviction.disk.region_size()
+        u64::from(self.segment.region_count) * self.eviction.disk.region_size()
     }
 
     /// Maximum number of bytes worth copying in order to free this segment.
@@ -261,11 +276,11 @@ impl<'a> SegmentTurn<'a> {
 
 impl<'a> Candidate<'a> {
     fn new(extents: &'a [IndexEntry], object_bytes: u64) -> Self {
-        let uses = extents.iter().map(|(_, at)| at.freq()).min().unwrap_or(0);
-        Self { extents, bytes: bytes_of(extents), object_bytes, uses }
+        let use_count = extents.iter().map(|(_, location)| location.freq()).min().unwrap_or(0);
+        Self { extents, bytes: bytes_of(extents), object_bytes, use_count }
     }
 }
 
 fn bytes_of<'a>(extents: impl IntoIterator<Item = &'a IndexEntry>) -> u64 {
-    extents.into_iter().map(|(_, at)| at.size_units() * UNIT_BYTES).sum()
+    extents.into_iter().map(|(_, location)| location.size_units() * UNIT_BYTES).sum()
 }

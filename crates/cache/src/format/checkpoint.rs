@@ -22,86 +22,87 @@ pub(crate) struct CheckpointHeader {
     pub(crate) journal_start: u64,
     /// The next unused segment sequence number.
     pub(crate) next_seq: u64,
-    pub(crate) segments: u32,
-    pub(crate) entries: u64,
+    pub(crate) segment_count: u32,
+    pub(crate) entry_count: u64,
     /// The sequence number of the latest purge when the checkpoint was written.
     pub(crate) generation: u64,
     /// The number of blocks that hold purge rules.
     pub(crate) rule_pages: u32,
     /// How many object writes the sorted key index had counted when this checkpoint was written. Startup uses the number to check that the
     /// saved key index is complete. Zero in format version 2.
-    pub(crate) stored: u64,
+    pub(crate) key_write_count: u64,
     /// Whether the next startup must search for body parts that belong to no object. `false` only after a clean shutdown that left no such
     /// parts.
-    pub(crate) searching: bool,
+    pub(crate) may_have_orphans: bool,
 }
 
 impl CheckpointHeader {
     pub(crate) fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
-        let mut w = FieldWriter::new(&mut block);
-        w.put(&HEAD_MAGIC);
+        let mut writer = FieldWriter::new(&mut block);
+        writer.put(&HEAD_MAGIC);
         for field in [
             self.epoch,
             self.number,
             self.journal_start,
             self.next_seq,
-            u64::from(self.segments),
-            self.entries,
+            u64::from(self.segment_count),
+            self.entry_count,
             self.generation,
             u64::from(self.rule_pages),
-            self.stored,
-            u64::from(self.searching),
+            self.key_write_count,
+            u64::from(self.may_have_orphans),
         ] {
-            w.u64(field);
+            writer.u64(field);
         }
         seal(&mut block);
         block
     }
 
     pub(crate) fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
-        let mut r = unseal(block, HEAD_MAGIC, "a checkpoint's header")?;
-        let epoch = r.u64()?;
-        let number = r.u64()?;
-        let journal_start = r.u64()?;
-        let next_seq = r.u64()?;
-        let segments = r.u64()?;
-        let many = FormatError::Field { what: "segments", value: segments, reason: "too many" };
+        let mut reader = unseal(block, HEAD_MAGIC, "a checkpoint's header")?;
+        let epoch = reader.u64()?;
+        let number = reader.u64()?;
+        let journal_start = reader.u64()?;
+        let next_seq = reader.u64()?;
+        let segment_count = reader.u64()?;
+        let too_many_error =
+            FormatError::Field { what: "segments", value: segment_count, reason: "too many" };
         Ok(Self {
             epoch,
             number,
             journal_start,
             next_seq,
-            segments: u32::try_from(segments).map_err(|_| many)?,
-            entries: r.u64()?,
-            generation: r.u64()?,
-            rule_pages: u32::try_from(r.u64()?).unwrap_or(u32::MAX),
-            stored: r.u64()?,
-            searching: r.u64()? != 0,
+            segment_count: u32::try_from(segment_count).map_err(|_| too_many_error)?,
+            entry_count: reader.u64()?,
+            generation: reader.u64()?,
+            rule_pages: u32::try_from(reader.u64()?).unwrap_or(u32::MAX),
+            key_write_count: reader.u64()?,
+            may_have_orphans: reader.u64()? != 0,
         })
     }
 
     /// The number of checkpoint blocks that hold the segment list. These blocks follow the header.
     pub(crate) fn segment_pages(&self) -> u64 {
-        u64::from(self.segments).div_ceil(SEGMENTS_PER_PAGE)
+        u64::from(self.segment_count).div_ceil(SEGMENTS_PER_PAGE)
     }
 
     /// The number of blocks that hold index entries. They follow the blocks of segments and of purge rules.
     pub(crate) fn entry_pages(&self) -> u64 {
-        self.entries.div_ceil(ENTRIES_PER_PAGE)
+        self.entry_count.div_ceil(ENTRIES_PER_PAGE)
     }
 }
 
 /// A segment in a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentEntry {
-    pub(crate) first: u32,
+    pub(crate) first_region: u32,
     pub(crate) regions: u32,
     pub(crate) seq: u64,
     pub(crate) age: u64,
     pub(crate) cursor: u64,
     pub(crate) kind: u8,
-    pub(crate) open: bool,
+    pub(crate) is_open: bool,
 }
 
 /// Encodes page `page` of checkpoint `number` from at most [`SEGMENTS_PER_PAGE`] segments.
@@ -111,13 +112,13 @@ pub(crate) fn encode_segments(
     segments: &[SegmentEntry],
 ) -> [u8; BLOCK_BYTES] {
     encode_page(number, page, segments, |w, segment| {
-        w.u32(segment.first);
+        w.u32(segment.first_region);
         w.u32(segment.regions);
         w.u64(segment.seq);
         w.u64(segment.age);
         w.u64(segment.cursor);
         w.u8(segment.kind);
-        w.u8(u8::from(segment.open));
+        w.u8(u8::from(segment.is_open));
     })
 }
 
@@ -126,19 +127,19 @@ const RULES_PER_PAGE_BYTES: usize = BLOCK_BYTES - 8 - 8 - 8 - 4 - 4;
 
 /// Splits `rules` into consecutive groups that each fit into one checkpoint page.
 pub(crate) fn split_rules_into_pages(rules: &[PurgeRule]) -> Vec<&[PurgeRule]> {
-    let mut runs = Vec::new();
+    let mut pages = Vec::new();
     let mut rest = rules;
     while !rest.is_empty() {
         let mut bytes = 0;
-        let fits = rest.iter().take_while(|rule| {
+        let fitting_rules = rest.iter().take_while(|rule| {
             bytes += rule.encoded_len();
             bytes <= RULES_PER_PAGE_BYTES
         });
-        let (run, after) = rest.split_at(fits.count().max(1));
-        runs.push(run);
-        rest = after;
+        let (page, tail) = rest.split_at(fitting_rules.count().max(1));
+        pages.push(page);
+        rest = tail;
     }
-    runs
+    pages
 }
 
 /// Encodes `rules` as page `page` of checkpoint `number`. The rules must fit into one page.
@@ -171,16 +172,16 @@ fn encode_page<T>(
     number: u64,
     page: u64,
     items: &[T],
-    put: impl Fn(&mut FieldWriter<'_>, &T),
+    encode_item: impl Fn(&mut FieldWriter<'_>, &T),
 ) -> [u8; BLOCK_BYTES] {
     let mut block = [0; BLOCK_BYTES];
-    let mut w = FieldWriter::new(&mut block[..BLOCK_BYTES - 4]);
-    w.put(&PAGE_MAGIC);
-    w.u64(number);
-    w.u64(page);
-    w.u32(u32::try_from(items.len()).unwrap_or(u32::MAX));
+    let mut writer = FieldWriter::new(&mut block[..BLOCK_BYTES - 4]);
+    writer.put(&PAGE_MAGIC);
+    writer.u64(number);
+    writer.u64(page);
+    writer.u32(u32::try_from(items.len()).unwrap_or(u32::MAX));
     for item in items {
-        put(&mut w, item);
+        encode_item(&mut writer, item);
     }
     seal(&mut block);
     block
@@ -194,13 +195,13 @@ pub(crate) fn decode_segments(
 ) -> Result<Vec<SegmentEntry>, FormatError> {
     decode_page(block, number, page, |r| {
         Ok(SegmentEntry {
-            first: r.u32()?,
+            first_region: r.u32()?,
             regions: r.u32()?,
             seq: r.u64()?,
             age: r.u64()?,
             cursor: r.u64()?,
             kind: r.u8()?,
-            open: r.u8()? != 0,
+            is_open: r.u8()? != 0,
         })
     })
 }
@@ -213,8 +214,9 @@ pub(crate) fn decode_entries(
 ) -> Result<Vec<(u64, Location)>, FormatError> {
     decode_page(block, number, page, |r| {
         let hash = r.u64()?;
-        let none = FormatError::Field { what: "location", value: 0, reason: "is none" };
-        Location::from_raw(r.u64()?).map(|location| (hash, location)).ok_or(none)
+        let zero_location_error =
+            FormatError::Field { what: "location", value: 0, reason: "is none" };
+        Location::from_raw(r.u64()?).map(|location| (hash, location)).ok_or(zero_location_error)
     })
 }
 
@@ -222,20 +224,20 @@ fn decode_page<T>(
     block: &[u8; BLOCK_BYTES],
     number: u64,
     page: u64,
-    take: impl Fn(&mut crate::format::FieldReader<'_>) -> Result<T, FormatError>,
+    decode_item: impl Fn(&mut crate::format::FieldReader<'_>) -> Result<T, FormatError>,
 ) -> Result<Vec<T>, FormatError> {
-    let mut r = unseal(block, PAGE_MAGIC, "a checkpoint's page")?;
-    for (what, wanted) in [("checkpoint number", number), ("page number", page)] {
-        let found = r.u64()?;
-        if found != wanted {
+    let mut reader = unseal(block, PAGE_MAGIC, "a checkpoint's page")?;
+    for (what, expected) in [("checkpoint number", number), ("page number", page)] {
+        let actual = reader.u64()?;
+        if actual != expected {
             return Err(FormatError::Field {
                 what,
-                value: found,
+                value: actual,
                 reason: "is that of another checkpoint",
             });
         }
     }
-    (0..r.u32()?).map(|_| take(&mut r)).collect()
+    (0..reader.u32()?).map(|_| decode_item(&mut reader)).collect()
 }
 
 #[cfg(test)]
@@ -257,10 +259,10 @@ mod tests {
 
         #[test]
         fn segments_and_heads_come_back(first: u32, regions: u32, seq: u64, age: u64, cursor: u64, kind: u8, open: bool) {
-            let segment = SegmentEntry { first, regions, seq, age, cursor, kind, open };
+            let segment = SegmentEntry { first_region: first, regions, seq, age, cursor, kind, is_open: open };
             let all = vec![segment; usize::try_from(SEGMENTS_PER_PAGE).expect("small")];
             prop_assert_eq!(decode_segments(&encode_segments(1, 2, &all), 1, 2).expect("sound"), all);
-            let head = CheckpointHeader { epoch: seq, number: age, journal_start: cursor, next_seq: seq ^ age, segments: first, entries: age, generation: seq, rule_pages: regions, stored: cursor, searching: open };
+            let head = CheckpointHeader { epoch: seq, number: age, journal_start: cursor, next_seq: seq ^ age, segment_count: first, entry_count: age, generation: seq, rule_pages: regions, key_write_count: cursor, may_have_orphans: open };
             prop_assert_eq!(CheckpointHeader::decode(&head.encode()), Ok(head));
         }
 
@@ -301,8 +303,15 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_noticed() {
-        let segment =
-            SegmentEntry { first: 1, regions: 2, seq: 3, age: 4, cursor: 5, kind: 1, open: true };
+        let segment = SegmentEntry {
+            first_region: 1,
+            regions: 2,
+            seq: 3,
+            age: 4,
+            cursor: 5,
+            kind: 1,
+            is_open: true,
+        };
         let segments = encode_segments(7, 0, &[segment; 5]);
         checks::every_flipped_bit_is_noticed(&segments, |b| decode_segments(b, 7, 0).is_ok());
         let entries = encode_entries(7, 1, &[(1, Location::new(9, 3, 2)); 240]);
@@ -312,12 +321,12 @@ mod tests {
             number: 7,
             journal_start: 2,
             next_seq: 9,
-            segments: 5,
-            entries: 240,
+            segment_count: 5,
+            entry_count: 240,
             generation: 3,
             rule_pages: 1,
-            stored: 5,
-            searching: true,
+            key_write_count: 5,
+            may_have_orphans: true,
         };
         checks::every_flipped_bit_is_noticed(&head.encode(), |b| {
             CheckpointHeader::decode(b).is_ok()

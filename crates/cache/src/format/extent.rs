@@ -72,7 +72,7 @@ pub(crate) struct HeaderAnnex {
     /// How the body is split into separately stored parts. `None`: the body directly follows the header.
     pub(crate) divided: Option<DividedBody>,
     /// Whether the object stays stored after it expires, until it is evicted.
-    pub(crate) outlives: bool,
+    pub(crate) outlives_expiry: bool,
 }
 
 /// Ties a body's checksums to its header. After a power failure, the disk may hold a new header followed by an old body, and the stamp
@@ -118,14 +118,14 @@ impl<'a> ExtentHeader<'a> {
     }
 
     fn header_len(&self) -> usize {
-        let tags: usize = self.meta.tags.iter().map(|tag| 2 + tag.len()).sum();
-        let attributes = self.annex.attributes.len();
+        let tags_len: usize = self.meta.tags.iter().map(|tag| 2 + tag.len()).sum();
+        let attributes_len = self.annex.attributes.len();
         FIXED_BYTES
             + self.meta.key.len()
             + self.meta.content_type.as_ref().map_or(0, String::len)
-            + tags
+            + tags_len
             + self.annex.divided.map_or(0, |_| 12)
-            + if attributes > 0 { 2 + attributes } else { 0 }
+            + if attributes_len > 0 { 2 + attributes_len } else { 0 }
             + 4
     }
 
@@ -134,11 +134,11 @@ impl<'a> ExtentHeader<'a> {
     }
 
     fn flags(&self) -> u16 {
-        let flag = |set: bool, flag: u16| if set { flag } else { 0 };
+        let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
         flag(self.meta.digest.is_some(), FLAG_DIGEST)
             | flag(!self.annex.attributes.is_empty(), FLAG_ATTRIBUTES)
             | flag(self.annex.divided.is_some(), FLAG_DIVIDED)
-            | flag(self.annex.outlives, FLAG_OUTLIVES_EXPIRY)
+            | flag(self.annex.outlives_expiry, FLAG_OUTLIVES_EXPIRY)
             | FLAG_STAMPED
     }
 
@@ -146,9 +146,10 @@ impl<'a> ExtentHeader<'a> {
     pub(crate) fn small_shape(&self) -> ExtentShape {
         let header_len = self.header_len();
         let body_offset = header_len.next_multiple_of(8);
-        let inline = if self.annex.divided.is_some() { 0 } else { self.meta.len };
-        let trailer_offset = body_offset as u64 + inline;
-        let extent_len = (trailer_offset + trailer_len(inline, true)).next_multiple_of(UNIT_BYTES);
+        let inline_len = if self.annex.divided.is_some() { 0 } else { self.meta.len };
+        let trailer_offset = body_offset as u64 + inline_len;
+        let extent_len =
+            (trailer_offset + trailer_len(inline_len, true)).next_multiple_of(UNIT_BYTES);
         ExtentShape {
             header_len,
             body_offset: u32::try_from(body_offset).unwrap_or(u32::MAX),
@@ -209,7 +210,7 @@ impl<'a> ExtentHeader<'a> {
             w.put(tag.as_bytes());
         }
         if let Some(divided) = self.annex.divided {
-            w.u64(divided.body);
+            w.u64(divided.body_id);
             w.u32(divided.part_bytes);
         }
         if !self.annex.attributes.is_empty() {
@@ -217,8 +218,8 @@ impl<'a> ExtentHeader<'a> {
             w.put(&self.annex.attributes);
         }
         let end = w.position();
-        let sum = crc32c(&bytes[..end]);
-        bytes[end..].copy_from_slice(&sum.to_le_bytes());
+        let checksum = crc32c(&bytes[..end]);
+        bytes[end..].copy_from_slice(&checksum.to_le_bytes());
         Ok(())
     }
 
@@ -241,13 +242,13 @@ impl<'a> ExtentHeader<'a> {
             extent_len: r.u64()?,
             body_offset: r.u32()?,
             digest: r.array()?,
-            lens: (r.u16()?, r.u16()?, r.u16()?),
-            texts: r,
+            text_lens: (r.u16()?, r.u16()?, r.u16()?),
+            text_reader: r,
             key: "",
             content_type: "",
             attributes: &[],
             divided: None,
-            outlives: flags & FLAG_OUTLIVES_EXPIRY != 0,
+            outlives_expiry: flags & FLAG_OUTLIVES_EXPIRY != 0,
             is_stamped: flags & FLAG_STAMPED != 0,
         };
         view.parse_variable_fields(flags)
@@ -280,8 +281,8 @@ fn checked_header(bytes: &[u8]) -> Result<(&[u8], usize), FormatError> {
         needed: header_len,
         found,
     })?;
-    let (body, sum) = header.split_at(header_len - 4);
-    if crc32c(body).to_le_bytes() != sum {
+    let (body, checksum) = header.split_at(header_len - 4);
+    if crc32c(body).to_le_bytes() != checksum {
         return Err(FormatError::Checksum { what: ERROR_SUBJECT });
     }
     Ok((header, header_len))
@@ -303,34 +304,35 @@ pub(crate) struct ExtentView<'a> {
     extent_len: u64,
     body_offset: u32,
     digest: [u8; 32],
-    lens: (u16, u16, u16),
-    texts: FieldReader<'a>,
+    text_lens: (u16, u16, u16),
+    text_reader: FieldReader<'a>,
     key: &'a str,
     content_type: &'a str,
     attributes: &'a [u8],
     divided: Option<DividedBody>,
-    outlives: bool,
+    outlives_expiry: bool,
     pub(crate) is_stamped: bool,
 }
 
 impl<'a> ExtentView<'a> {
     fn parse_variable_fields(mut self, flags: u16) -> Result<Self, FormatError> {
-        let text = |bytes: &'a [u8], what| {
+        let parse_text = |bytes: &'a [u8], what| {
             std::str::from_utf8(bytes).map_err(|_| FormatError::Field {
                 what,
                 value: bytes.len() as u64,
                 reason: "not UTF-8",
             })
         };
-        self.key = text(self.texts.take(usize::from(self.lens.0))?, "key")?;
-        self.content_type = text(self.texts.take(usize::from(self.lens.1))?, "content type")?;
-        let mut tags = self.texts.clone();
-        for _ in 0..self.lens.2 {
-            let len = usize::from(tags.u16()?);
-            text(tags.take(len)?, "tag")?;
+        self.key = parse_text(self.text_reader.take(usize::from(self.text_lens.0))?, "key")?;
+        self.content_type =
+            parse_text(self.text_reader.take(usize::from(self.text_lens.1))?, "content type")?;
+        let mut reader = self.text_reader.clone();
+        for _ in 0..self.text_lens.2 {
+            let len = usize::from(reader.u16()?);
+            parse_text(reader.take(len)?, "tag")?;
         }
         if flags & FLAG_DIVIDED != 0 {
-            let divided = DividedBody { body: tags.u64()?, part_bytes: tags.u32()? };
+            let divided = DividedBody { body_id: reader.u64()?, part_bytes: reader.u32()? };
             let value = u64::from(divided.part_bytes);
             if value == 0 || !value.is_multiple_of(CHUNK_BYTES as u64) {
                 let reason = "is not made of whole chunks";
@@ -344,10 +346,10 @@ impl<'a> ExtentView<'a> {
             self.divided = Some(divided);
         }
         if flags & FLAG_ATTRIBUTES != 0 {
-            let len = usize::from(tags.u16()?);
-            self.attributes = tags.take(len)?;
+            let len = usize::from(reader.u16()?);
+            self.attributes = reader.take(len)?;
         }
-        if !tags.is_empty() {
+        if !reader.is_empty() {
             return Err(FormatError::Field {
                 what: "header length",
                 value: self.header_len as u64,
@@ -361,14 +363,14 @@ impl<'a> ExtentView<'a> {
                 reason: "lies inside the header",
             });
         }
-        let inline = self.inline_len();
+        let inline_len = self.inline_len();
         let ends = [
-            u64::from(self.body_offset).checked_add(inline),
-            self.trailer_offset.checked_add(trailer_len(inline, self.is_stamped)),
+            u64::from(self.body_offset).checked_add(inline_len),
+            self.trailer_offset.checked_add(trailer_len(inline_len, self.is_stamped)),
         ];
-        let inside = ends[0] == Some(self.trailer_offset)
+        let fits_in_extent = ends[0] == Some(self.trailer_offset)
             && ends[1].is_some_and(|end| end <= self.extent_len);
-        if !inside || !self.extent_len.is_multiple_of(UNIT_BYTES) {
+        if !fits_in_extent || !self.extent_len.is_multiple_of(UNIT_BYTES) {
             return Err(FormatError::Field {
                 what: "extent length",
                 value: self.extent_len,
@@ -394,10 +396,10 @@ impl<'a> ExtentView<'a> {
         (!self.content_type.is_empty()).then_some(self.content_type)
     }
     pub(crate) fn tags(&self) -> impl Iterator<Item = &'a str> {
-        let mut texts = self.texts.clone();
-        (0..self.lens.2).map_while(move |_| {
-            let len = usize::from(texts.u16().ok()?);
-            std::str::from_utf8(texts.take(len).ok()?).ok()
+        let mut reader = self.text_reader.clone();
+        (0..self.text_lens.2).map_while(move |_| {
+            let len = usize::from(reader.u16().ok()?);
+            std::str::from_utf8(reader.take(len).ok()?).ok()
         })
     }
     pub(crate) fn stored_ms(&self) -> u64 {
@@ -425,7 +427,7 @@ impl<'a> ExtentView<'a> {
     /// Copies the header fields that are not part of [`ObjectMeta`].
     pub(crate) fn annex(&self) -> HeaderAnnex {
         let attributes = Bytes::copy_from_slice(self.attributes);
-        HeaderAnnex { attributes, divided: self.divided, outlives: self.outlives }
+        HeaderAnnex { attributes, divided: self.divided, outlives_expiry: self.outlives_expiry }
     }
     pub(crate) fn body_offset(&self) -> u32 {
         self.body_offset
@@ -446,18 +448,19 @@ pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError>
     let (_, header_len) = checked_header(bytes)?;
     let header = &mut bytes[..header_len];
     header[SEQ_OFFSET..SEQ_OFFSET + 8].copy_from_slice(&seq.to_le_bytes());
-    let (body, sum) = header.split_at_mut(header_len - 4);
-    sum.copy_from_slice(&crc32c(body).to_le_bytes());
+    let (body, checksum) = header.split_at_mut(header_len - 4);
+    checksum.copy_from_slice(&crc32c(body).to_le_bytes());
     Ok(())
 }
 
-/// Writes a small `body`, its checksum and `stamp` into the extent buffer `room`, at the offset given by `shape`.
-pub(crate) fn put_body(room: &mut [u8], shape: &ExtentShape, body: &[u8], stamp: ChecksumStamp) {
+/// Writes a small `body`, its checksum and `stamp` into the extent buffer `buffer`, at the offset given by `shape`.
+pub(crate) fn put_body(buffer: &mut [u8], shape: &ExtentShape, body: &[u8], stamp: ChecksumStamp) {
     let start = shape.body_offset as usize;
-    room[start..start + body.len()].copy_from_slice(body);
+    buffer[start..start + body.len()].copy_from_slice(body);
     if !body.is_empty() {
-        let sum = crc32c(body).to_le_bytes();
-        room[start + body.len()..][..8].copy_from_slice([sum, stamp.compute(&sum)].as_flattened());
+        let checksum = crc32c(body).to_le_bytes();
+        buffer[start + body.len()..][..8]
+            .copy_from_slice([checksum, stamp.compute(&checksum)].as_flattened());
     }
 }
 

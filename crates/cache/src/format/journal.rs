@@ -33,15 +33,20 @@ pub(crate) enum JournalRecord {
 #[derive(Debug)]
 pub(crate) struct BlockBuilder {
     block: Box<[u8; BLOCK]>,
-    at: usize,
-    count: u16,
-    head: [u64; 3],
+    offset: usize,
+    record_count: u16,
+    header_fields: [u64; 3],
 }
 
 impl BlockBuilder {
-    /// Starts journal block number `seq`. `synced` is the highest block known to be flushed, which lets recovery detect lost blocks.
-    pub(crate) fn new(epoch: u64, seq: u64, synced: u64) -> Self {
-        Self { block: Box::new([0; BLOCK]), at: HEAD_BYTES, count: 0, head: [epoch, seq, synced] }
+    /// Starts journal block number `seq`. `last_flushed_block` is the highest block known to be flushed, which lets recovery detect lost blocks.
+    pub(crate) fn new(epoch: u64, seq: u64, last_flushed_block: u64) -> Self {
+        Self {
+            block: Box::new([0; BLOCK]),
+            offset: HEAD_BYTES,
+            record_count: 0,
+            header_fields: [epoch, seq, last_flushed_block],
+        }
     }
 
     /// Appends `record` to the block. Returns `false` if the record does not fit.
@@ -84,26 +89,26 @@ impl BlockBuilder {
             JournalRecord::Purge(_) => {}
         }
         let len = w.position();
-        let end = self.at + len;
+        let end = self.offset + len;
         if end > BLOCK - 4 {
             return false;
         }
-        self.block[self.at..end].copy_from_slice(&bytes[..len]);
-        self.at = end;
-        self.count += 1;
+        self.block[self.offset..end].copy_from_slice(&bytes[..len]);
+        self.offset = end;
+        self.record_count += 1;
         true
     }
 
     fn push_rule(&mut self, rule: &PurgeRule) -> bool {
-        let end = self.at + 1 + rule.encoded_len();
+        let end = self.offset + 1 + rule.encoded_len();
         if end > BLOCK - 4 {
             return false;
         }
-        let mut w = FieldWriter::new(&mut self.block[self.at..end]);
+        let mut w = FieldWriter::new(&mut self.block[self.offset..end]);
         w.u8(6);
         rule.encode(&mut w);
-        self.at = end;
-        self.count += 1;
+        self.offset = end;
+        self.record_count += 1;
         true
     }
 
@@ -111,10 +116,10 @@ impl BlockBuilder {
     pub(crate) fn finish(mut self, out: &mut [u8; BLOCK]) {
         let mut w = FieldWriter::new(&mut self.block[..]);
         w.put(&MAGIC);
-        for field in self.head {
+        for field in self.header_fields {
             w.u64(field);
         }
-        w.u16(self.count);
+        w.u16(self.record_count);
         seal(&mut self.block);
         *out = *self.block;
     }
@@ -125,15 +130,21 @@ impl BlockBuilder {
 pub(crate) struct BlockView<'a> {
     pub(crate) epoch: u64,
     pub(crate) seq: u64,
-    pub(crate) synced: u64,
-    count: u16,
+    pub(crate) last_flushed_block: u64,
+    record_count: u16,
     records: FieldReader<'a>,
 }
 
 impl<'a> BlockView<'a> {
     pub(crate) fn parse(block: &'a [u8; BLOCK]) -> Result<Self, FormatError> {
         let mut r = unseal(block, MAGIC, ERROR_SUBJECT)?;
-        Ok(Self { epoch: r.u64()?, seq: r.u64()?, synced: r.u64()?, count: r.u16()?, records: r })
+        Ok(Self {
+            epoch: r.u64()?,
+            seq: r.u64()?,
+            last_flushed_block: r.u64()?,
+            record_count: r.u16()?,
+            records: r,
+        })
     }
 
     /// Iterates over the block's records in order, and stops after the first error.
@@ -141,20 +152,20 @@ impl<'a> BlockView<'a> {
         &self,
     ) -> impl Iterator<Item = Result<JournalRecord, FormatError>> + use<'a> {
         let mut reader = self.records.clone();
-        let mut failed = false;
-        (0..self.count).map_while(move |_| {
-            if failed {
+        let mut has_failed = false;
+        (0..self.record_count).map_while(move |_| {
+            if has_failed {
                 return None;
             }
             let record = decode_record(&mut reader);
-            failed = record.is_err();
+            has_failed = record.is_err();
             Some(record)
         })
     }
 }
 
 fn decode_record(r: &mut FieldReader<'_>) -> Result<JournalRecord, FormatError> {
-    let place = |raw: u64| {
+    let parse_location = |raw: u64| {
         Location::from_raw(raw).ok_or(FormatError::Field {
             what: "location",
             value: 0,
@@ -165,13 +176,13 @@ fn decode_record(r: &mut FieldReader<'_>) -> Result<JournalRecord, FormatError> 
     Ok(match kind {
         1 => JournalRecord::Insert {
             hash: r.u64()?,
-            location: place(r.u64()?)?,
+            location: parse_location(r.u64()?)?,
             extent_units: r.u64()?,
         },
         2 => JournalRecord::Move {
             hash: r.u64()?,
-            from: place(r.u64()?)?,
-            to: place(r.u64()?)?,
+            from: parse_location(r.u64()?)?,
+            to: parse_location(r.u64()?)?,
             extent_units: r.u64()?,
         },
         3 => JournalRecord::Remove { hash: r.u64()? },
@@ -245,7 +256,7 @@ mod tests {
             let mut block = [0; BLOCK];
             builder.finish(&mut block);
             let view = BlockView::parse(&block).expect("sound");
-            prop_assert_eq!((view.epoch, view.seq, view.synced), (epoch, seq, synced));
+            prop_assert_eq!((view.epoch, view.seq, view.last_flushed_block), (epoch, seq, synced));
             let back: Result<Vec<JournalRecord>, _> = view.records().collect();
             prop_assert_eq!(back.expect("sound"), &records[..fitted]);
         }

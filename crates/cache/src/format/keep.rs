@@ -43,7 +43,7 @@ impl Keep {
 
     /// Yields every [`KeepStem::stem`] that would cover `key`, shortest first. For `"a#b#c"`, these are `"a"`, `"a#b"` and `"a#b#c"`.
     pub fn stems_of(key: &str) -> impl Iterator<Item = &str> {
-        key.match_indices('#').map(|(at, _)| &key[..at]).chain([key])
+        key.match_indices('#').map(|(index, _)| &key[..index]).chain([key])
     }
 
     /// Whether two keeps have the same `name`, `until_ms` and `note`. Ignores `stems`, because their byte counts differ between the disks
@@ -53,8 +53,8 @@ impl Keep {
     }
 
     pub(crate) fn encoded_len(&self) -> u64 {
-        let stems: usize = self.stems.iter().map(|declared| 8 + 4 + declared.stem.len()).sum();
-        (START_BYTES + 8 + 8 + 4 + self.name.len() + 4 + self.note.len() + stems) as u64
+        let stems_len: usize = self.stems.iter().map(|entry| 8 + 4 + entry.stem.len()).sum();
+        (START_BYTES + 8 + 8 + 4 + self.name.len() + 4 + self.note.len() + stems_len) as u64
     }
 
     /// Encodes the keep for storage. If two stored records have the same name, the record with the higher `sequence` wins.
@@ -93,8 +93,8 @@ impl Keep {
 }
 
 /// Reads the total length of an encoded [`Keep`] from its first [`START_BYTES`] bytes.
-pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
-    let mut r = FieldReader::new(start, ERROR_SUBJECT);
+pub(crate) fn record_len(prefix: &[u8]) -> Result<usize, FormatError> {
+    let mut r = FieldReader::new(prefix, ERROR_SUBJECT);
     if r.array()? != MAGIC {
         return Err(FormatError::Magic { what: ERROR_SUBJECT });
     }

@@ -15,10 +15,10 @@ pub(crate) struct FileLayout {
     pub(crate) block_size: u32,
     pub(crate) region_size: u64,
     pub(crate) regions: u32,
-    pub(crate) probe: u64,
-    pub(crate) journal: [u64; 2],
+    pub(crate) probe_offset: u64,
+    pub(crate) journal_offsets: [u64; 2],
     pub(crate) journal_blocks: u32,
-    pub(crate) checkpoint: [u64; 2],
+    pub(crate) checkpoint_offsets: [u64; 2],
     pub(crate) checkpoint_blocks: u32,
     /// The number of blocks reserved for purge rules in each checkpoint.
     pub(crate) rule_blocks: u32,
@@ -47,22 +47,23 @@ const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 /// The target sizes for a new file layout, before they are clamped to their limits.
 #[derive(Debug, Clone, Copy)]
 struct Sizes {
-    region: u64,
+    region_bytes: u64,
     /// Bytes of each copy of the journal.
-    journal: u64,
+    journal_bytes: u64,
     /// The factor by which the file can grow later. Checkpoints reserve room for this many times the initial number of segments.
-    growth: u64,
+    growth_factor: u64,
 }
 
 impl Sizes {
     fn for_file_size(size: u64) -> Self {
         // Aim for at least 512 regions, so that the few that are always free or half filled waste little space. Small files get only 256 or
         // 64, because small regions waste more on part headers and unused tails.
-        let region = (size / 512).max((size / 256).min(8 << 20)).max((size / 64).min(2 << 20));
+        let region_bytes =
+            (size / 512).max((size / 256).min(8 << 20)).max((size / 64).min(2 << 20));
         // Scale the journal with the file. A checkpoint is written whenever a third of the journal fills, and a larger file has larger
         // checkpoints.
-        let journal = (size / 256).max((size / 64).min(7 << 20));
-        Self { region: 1 << region.max(1).ilog2(), journal, growth: 16 }
+        let journal_bytes = (size / 256).max((size / 64).min(7 << 20));
+        Self { region_bytes: 1 << region_bytes.max(1).ilog2(), journal_bytes, growth_factor: 16 }
     }
 }
 
@@ -99,8 +100,11 @@ impl FileLayout {
         average_object: u64,
     ) -> Result<Self, FormatError> {
         let entries = index_slots_for(size, average_object)?.next_multiple_of(4);
-        let sizes =
-            Sizes { region: (size / 64).next_power_of_two(), journal: size / 64, growth: 1 };
+        let sizes = Sizes {
+            region_bytes: (size / 64).next_power_of_two(),
+            journal_bytes: size / 64,
+            growth_factor: 1,
+        };
         Self::with_sizes(size, block_size, entries, sizes)
     }
 
@@ -128,17 +132,18 @@ impl FileLayout {
             return refuse("cache size", size, "must be a multiple of the block size");
         }
         let align = BLOCK.max(u64::from(block_size));
-        let region_size = sizes.region.clamp(64 * 1024, 64 << 20).max(align);
-        let journal_blocks = sizes.journal.clamp(64 * 1024, 128 << 20) / BLOCK;
+        let region_size = sizes.region_bytes.clamp(64 * 1024, 64 << 20).max(align);
+        let journal_blocks = sizes.journal_bytes.clamp(64 * 1024, 128 << 20) / BLOCK;
         let rule_blocks = (size >> 22).clamp(2, 16);
-        let pages = entries.div_ceil(ENTRIES_PER_PAGE)
-            + (size / region_size * sizes.growth).div_ceil(SEGMENTS_PER_PAGE)
+        let checkpoint_pages = entries.div_ceil(ENTRIES_PER_PAGE)
+            + (size / region_size * sizes.growth_factor).div_ceil(SEGMENTS_PER_PAGE)
             + rule_blocks
             + 2;
-        let probe = 2 * BLOCK;
-        let journal = probe + PROBE_BYTES;
-        let checkpoint = journal + 2 * journal_blocks * BLOCK;
-        let data_offset = (checkpoint + 2 * pages * BLOCK).next_multiple_of(align);
+        let probe_offset = 2 * BLOCK;
+        let journal_offset = probe_offset + PROBE_BYTES;
+        let checkpoint_offset = journal_offset + 2 * journal_blocks * BLOCK;
+        let data_offset =
+            (checkpoint_offset + 2 * checkpoint_pages * BLOCK).next_multiple_of(align);
         let regions = size.saturating_sub(data_offset) / region_size;
         if regions < MIN_REGIONS {
             return refuse(
@@ -152,11 +157,11 @@ impl FileLayout {
             block_size,
             region_size,
             regions: saturate_to_u32(regions),
-            probe,
-            journal: [journal, journal + journal_blocks * BLOCK],
+            probe_offset,
+            journal_offsets: [journal_offset, journal_offset + journal_blocks * BLOCK],
             journal_blocks: saturate_to_u32(journal_blocks),
-            checkpoint: [checkpoint, checkpoint + pages * BLOCK],
-            checkpoint_blocks: saturate_to_u32(pages),
+            checkpoint_offsets: [checkpoint_offset, checkpoint_offset + checkpoint_pages * BLOCK],
+            checkpoint_blocks: saturate_to_u32(checkpoint_pages),
             rule_blocks: saturate_to_u32(rule_blocks),
             data_offset,
         })
@@ -185,31 +190,32 @@ impl FileLayout {
     /// file's segments. The segment list may use at most a quarter of a checkpoint, and must leave a page for index entries.
     pub(crate) fn max_size(&self) -> u64 {
         let blocks = u64::from(self.checkpoint_blocks);
-        let pages = (blocks / 4).min(blocks.saturating_sub(u64::from(self.rule_blocks) + 2));
-        let data = (pages * SEGMENTS_PER_PAGE + 1).saturating_mul(self.region_size);
-        self.data_offset.saturating_add(data).saturating_sub(1).min(MAX_FILE_BYTES)
+        let segment_pages =
+            (blocks / 4).min(blocks.saturating_sub(u64::from(self.rule_blocks) + 2));
+        let data_bytes = (segment_pages * SEGMENTS_PER_PAGE + 1).saturating_mul(self.region_size);
+        self.data_offset.saturating_add(data_bytes).saturating_sub(1).min(MAX_FILE_BYTES)
     }
 
     /// Whether a layout from disk is valid: all areas are in order and inside the file, and none overlap.
     pub(crate) fn is_valid(&self) -> bool {
-        let ring = u64::from(self.journal_blocks) * BLOCK;
-        let dump = u64::from(self.checkpoint_blocks) * BLOCK;
+        let journal_bytes = u64::from(self.journal_blocks) * BLOCK;
+        let checkpoint_bytes = u64::from(self.checkpoint_blocks) * BLOCK;
         let areas = [
             (0, 2 * BLOCK),
-            (self.probe, PROBE_BYTES),
-            (self.journal[0], ring),
-            (self.journal[1], ring),
-            (self.checkpoint[0], dump),
-            (self.checkpoint[1], dump),
+            (self.probe_offset, PROBE_BYTES),
+            (self.journal_offsets[0], journal_bytes),
+            (self.journal_offsets[1], journal_bytes),
+            (self.checkpoint_offsets[0], checkpoint_bytes),
+            (self.checkpoint_offsets[1], checkpoint_bytes),
             (self.data_offset, self.capacity()),
             // The file may end inside a block, because `block_size` can be smaller than `BLOCK`.
             (self.size / BLOCK * BLOCK, 0),
         ];
-        let ordered = areas.windows(2).all(|pair| {
+        let is_ordered = areas.windows(2).all(|pair| {
             pair[0].0.checked_add(pair[0].1).is_some_and(|end| end <= pair[1].0)
                 && pair[1].0.is_multiple_of(BLOCK)
         });
-        ordered
+        is_ordered
             && self.size <= MAX_FILE_BYTES
             && self.region_size.is_power_of_two()
             && self.region_size >= 64 * 1024
@@ -222,9 +228,9 @@ impl FileLayout {
 
     /// Maximum number of index entries that fit into a checkpoint.
     pub(crate) fn max_entries(&self) -> u64 {
-        let segments = u64::from(self.regions).div_ceil(SEGMENTS_PER_PAGE);
-        let others = segments + u64::from(self.rule_blocks) + 1;
-        u64::from(self.checkpoint_blocks).saturating_sub(others) * ENTRIES_PER_PAGE
+        let segment_pages = u64::from(self.regions).div_ceil(SEGMENTS_PER_PAGE);
+        let reserved_blocks = segment_pages + u64::from(self.rule_blocks) + 1;
+        u64::from(self.checkpoint_blocks).saturating_sub(reserved_blocks) * ENTRIES_PER_PAGE
     }
 
     /// The total size of encoded purge rules that is guaranteed to fit into a checkpoint, however the rules are split across blocks.
@@ -275,10 +281,10 @@ mod tests {
             if let Ok(layout) = FileLayout::plan(size, block_size, average) {
                 let ring = u64::from(layout.journal_blocks) * BLOCK;
                 let dump = u64::from(layout.checkpoint_blocks) * BLOCK;
-                prop_assert_eq!(layout.probe, 2 * BLOCK);
-                prop_assert_eq!(layout.journal, [layout.probe + PROBE_BYTES, layout.probe + PROBE_BYTES + ring]);
-                prop_assert_eq!(layout.checkpoint, [layout.journal[1] + ring, layout.journal[1] + ring + dump]);
-                prop_assert!(layout.data_offset >= layout.checkpoint[1] + dump);
+                prop_assert_eq!(layout.probe_offset, 2 * BLOCK);
+                prop_assert_eq!(layout.journal_offsets, [layout.probe_offset + PROBE_BYTES, layout.probe_offset + PROBE_BYTES + ring]);
+                prop_assert_eq!(layout.checkpoint_offsets, [layout.journal_offsets[1] + ring, layout.journal_offsets[1] + ring + dump]);
+                prop_assert!(layout.data_offset >= layout.checkpoint_offsets[1] + dump);
                 prop_assert!(layout.data_offset + layout.capacity() <= size);
                 prop_assert!(layout.data_offset.is_multiple_of(layout.align()));
                 prop_assert!(layout.region_size.is_multiple_of(layout.align()));

@@ -36,35 +36,35 @@ pub(crate) enum FormatError {
 /// CRC-32C (Castagnoli, RFC 3720 appendix B.4), by the processor's own instruction where it has one.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     #[cfg(target_arch = "x86_64")]
-    if let Some(sum) = crate::sys::crc::of_chunk(bytes) {
-        return sum;
+    if let Some(checksum) = crate::sys::crc::of_chunk(bytes) {
+        return checksum;
     }
-    let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
+    let checksum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
     // The conversion cannot fail: `crc_fast` returns a `u64` for every algorithm, but CRC-32C fits in 32 bits.
-    u32::try_from(sum).unwrap_or(u32::MAX)
+    u32::try_from(checksum).unwrap_or(u32::MAX)
 }
 
 /// Writes consecutive little-endian fields into a byte slice.
 pub(crate) struct FieldWriter<'a> {
     bytes: &'a mut [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> FieldWriter<'a> {
     pub(crate) fn new(bytes: &'a mut [u8]) -> Self {
-        Self { bytes, at: 0 }
+        Self { bytes, offset: 0 }
     }
 
     pub(crate) fn position(&self) -> usize {
-        self.at
+        self.offset
     }
 
     /// Appends `field`, truncating it if the buffer is full. Callers must check sizes beforehand.
     pub(crate) fn put(&mut self, field: &[u8]) {
-        let room = self.bytes.get_mut(self.at..).unwrap_or_default();
-        let len = field.len().min(room.len());
-        room[..len].copy_from_slice(&field[..len]);
-        self.at += len;
+        let unfilled = self.bytes.get_mut(self.offset..).unwrap_or_default();
+        let len = field.len().min(unfilled.len());
+        unfilled[..len].copy_from_slice(&field[..len]);
+        self.offset += len;
     }
 
     pub(crate) fn u8(&mut self, value: u8) {
@@ -88,12 +88,12 @@ impl<'a> FieldWriter<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct FieldReader<'a> {
     bytes: &'a [u8],
-    what: &'static str,
+    error_subject: &'static str,
 }
 
 impl<'a> FieldReader<'a> {
-    pub(crate) fn new(bytes: &'a [u8], what: &'static str) -> Self {
-        Self { bytes, what }
+    pub(crate) fn new(bytes: &'a [u8], error_subject: &'static str) -> Self {
+        Self { bytes, error_subject }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -101,8 +101,11 @@ impl<'a> FieldReader<'a> {
     }
 
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], FormatError> {
-        let truncated =
-            FormatError::Truncated { what: self.what, needed: len, found: self.bytes.len() };
+        let truncated = FormatError::Truncated {
+            what: self.error_subject,
+            needed: len,
+            found: self.bytes.len(),
+        };
         let (field, rest) = self.bytes.split_at_checked(len).ok_or(truncated)?;
         self.bytes = rest;
         Ok(field)
@@ -133,24 +136,24 @@ impl<'a> FieldReader<'a> {
 
 /// Seals a block: its last four bytes become the checksum of the rest.
 pub(crate) fn seal(block: &mut [u8; BLOCK_BYTES]) {
-    let (body, sum) = block.split_at_mut(BLOCK_BYTES - 4);
-    sum.copy_from_slice(&crc32c(body).to_le_bytes());
+    let (body, checksum) = block.split_at_mut(BLOCK_BYTES - 4);
+    checksum.copy_from_slice(&crc32c(body).to_le_bytes());
 }
 
 /// Checks a sealed block's magic number and checksum. Returns the bytes between them.
 pub(crate) fn unseal<'a>(
     block: &'a [u8; BLOCK_BYTES],
     magic: [u8; 8],
-    what: &'static str,
+    error_subject: &'static str,
 ) -> Result<FieldReader<'a>, FormatError> {
-    let (body, sum) = block.split_at(BLOCK_BYTES - 4);
+    let (body, checksum) = block.split_at(BLOCK_BYTES - 4);
     if !body.starts_with(&magic) {
-        return Err(FormatError::Magic { what });
+        return Err(FormatError::Magic { what: error_subject });
     }
-    if crc32c(body).to_le_bytes() != sum {
-        return Err(FormatError::Checksum { what });
+    if crc32c(body).to_le_bytes() != checksum {
+        return Err(FormatError::Checksum { what: error_subject });
     }
-    Ok(FieldReader::new(&body[magic.len()..], what))
+    Ok(FieldReader::new(&body[magic.len()..], error_subject))
 }
 
 #[cfg(test)]

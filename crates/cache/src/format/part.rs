@@ -16,7 +16,7 @@ const CHUNK: u64 = CHUNK_BYTES as u64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DividedBody {
     /// The body's ID, unique within the cache.
-    pub(crate) body: u64,
+    pub(crate) body_id: u64,
     /// The length of every part except the last, in bytes. A multiple of the 64 KiB checksum chunk.
     pub(crate) part_bytes: u32,
 }
@@ -24,26 +24,27 @@ pub(crate) struct DividedBody {
 impl DividedBody {
     /// The maximum length of the last part, in bytes. It may be up to a quarter longer than the other parts.
     pub(crate) fn max_last_part_bytes(self) -> u64 {
-        let part = u64::from(self.part_bytes);
-        part + part / 4 / CHUNK * CHUNK
+        let part_bytes = u64::from(self.part_bytes);
+        part_bytes + part_bytes / 4 / CHUNK * CHUNK
     }
 
     /// How many parts a body of `len` bytes has.
     pub(crate) fn part_count(self, len: u64) -> u64 {
-        let before_last = len.saturating_sub(self.max_last_part_bytes());
-        1 + before_last.div_ceil(u64::from(self.part_bytes).max(1))
+        let bytes_before_last = len.saturating_sub(self.max_last_part_bytes());
+        1 + bytes_before_last.div_ceil(u64::from(self.part_bytes).max(1))
     }
 
     /// The disk space used by all parts of a `len`-byte body, including headers, checksums and padding.
     pub(crate) fn extents_len(self, len: u64) -> u64 {
-        let last = self.part_count(len) - 1;
-        let of_last = self.part_range(last, len);
-        last * large_extent_len(self.part_bytes.into()) + large_extent_len(len - of_last.start)
+        let last_part = self.part_count(len) - 1;
+        let last_range = self.part_range(last_part, len);
+        last_part * large_extent_len(self.part_bytes.into())
+            + large_extent_len(len - last_range.start)
     }
 
-    /// Returns the index of the part that contains offset `at` of a `len`-byte body.
-    pub(crate) fn part_at(self, at: u64, len: u64) -> u64 {
-        (at / u64::from(self.part_bytes).max(1)).min(self.part_count(len) - 1)
+    /// Returns the index of the part that contains offset `offset` of a `len`-byte body.
+    pub(crate) fn part_at(self, offset: u64, len: u64) -> u64 {
+        (offset / u64::from(self.part_bytes).max(1)).min(self.part_count(len) - 1)
     }
 
     /// Returns the byte range that part number `part` covers in a `len`-byte body.
@@ -58,16 +59,16 @@ impl DividedBody {
 /// The length in bytes of a body part's internal [`key`].
 const KEY_BYTES: usize = 1 + 16 + 8;
 
-/// Builds the internal key for part number `part` of the body with ID `body`. It begins with NUL, so it cannot collide with a client's key.
-pub(crate) fn key(body: u64, part: u64) -> [u8; KEY_BYTES] {
+/// Builds the internal key for part number `part` of the body with ID `body_id`. It begins with NUL, so it cannot collide with a client's key.
+pub(crate) fn key(body_id: u64, part: u64) -> [u8; KEY_BYTES] {
     let mut key = [0; KEY_BYTES];
     let digit =
-        |value: u64, place: usize| b"0123456789abcdef"[(value >> (4 * place) & 15) as usize];
-    for place in 0..16 {
-        key[16 - place] = digit(body, place);
+        |value: u64, position: usize| b"0123456789abcdef"[(value >> (4 * position) & 15) as usize];
+    for position in 0..16 {
+        key[16 - position] = digit(body_id, position);
     }
-    for place in 0..8 {
-        key[24 - place] = digit(part, place);
+    for position in 0..8 {
+        key[24 - position] = digit(part, position);
     }
     key
 }
@@ -97,8 +98,8 @@ pub(crate) fn choose_size(region_size: u64) -> u32 {
 /// headers and padding do not count. The estimate is at least 3/4 of `region_size`, even if a part is larger than a region, because several
 /// regions are then combined.
 pub(crate) fn bytes_in_region(region_size: u64) -> u64 {
-    let part = u64::from(choose_size(region_size));
-    (region_size / large_extent_len(part) * part).max(region_size / 4 * 3)
+    let part_bytes = u64::from(choose_size(region_size));
+    (region_size / large_extent_len(part_bytes) * part_bytes).max(region_size / 4 * 3)
 }
 
 #[cfg(test)]
@@ -109,7 +110,7 @@ mod tests {
     proptest! {
         #[test]
         fn parts_cover_a_body_without_gaps_or_a_tiny_last_part(len in 1..200_000_000u64, region in 16..27u32) {
-            let divided = DividedBody { body: 1, part_bytes: choose_size(1 << region) };
+            let divided = DividedBody { body_id: 1, part_bytes: choose_size(1 << region) };
             let mut at = 0;
             for part in 0..divided.part_count(len) {
                 let range = divided.part_range(part, len);
@@ -130,11 +131,11 @@ mod tests {
         assert_eq!(parse_body_id(&text(0xabc, 17)), Some(0xabc));
         assert!(is_key(&text(u64::MAX, 5)) && !is_key("0000000000000000000000000"));
         for region in [1 << 20, 2 << 20, 4 << 20, 16 << 20, 64 << 20] {
-            let divided = DividedBody { body: 1, part_bytes: choose_size(region) };
+            let divided = DividedBody { body_id: 1, part_bytes: choose_size(region) };
             assert!(large_extent_len(divided.max_last_part_bytes()) <= region);
             assert!(region == 2 << 20 || bytes_in_region(region) >= region / 16 * 15, "{region}");
         }
-        let usual = DividedBody { body: 1, part_bytes: choose_size(16 << 20) };
+        let usual = DividedBody { body_id: 1, part_bytes: choose_size(16 << 20) };
         assert_eq!(usual.part_count(1 << 20), 1, "a mebibyte is not divided");
     }
 }

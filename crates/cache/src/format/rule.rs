@@ -22,7 +22,7 @@ impl RuleScope {
     ) -> bool {
         match self {
             Self::Prefix(prefix) => key.starts_with(&**prefix),
-            Self::Tag(tag) => tags.any(|of_object| of_object.as_ref() == &**tag),
+            Self::Tag(tag) => tags.any(|object_tag| object_tag.as_ref() == &**tag),
         }
     }
 }
@@ -57,13 +57,13 @@ impl PurgeRule {
         let generation = r.u64()?;
         let kind = r.u8()?;
         let len = usize::from(r.u16()?);
-        let bad = |what, value, reason| FormatError::Field { what, value, reason };
+        let field_error = |what, value, reason| FormatError::Field { what, value, reason };
         let text = std::str::from_utf8(r.take(len)?)
-            .map_err(|_| bad("a purge rule's text", len as u64, "not UTF-8"))?;
+            .map_err(|_| field_error("a purge rule's text", len as u64, "not UTF-8"))?;
         let scope = match kind {
             1 => RuleScope::Prefix(text.into()),
             2 => RuleScope::Tag(text.into()),
-            other => return Err(bad("purge rule kind", u64::from(other), "unknown")),
+            other => return Err(field_error("purge rule kind", u64::from(other), "unknown")),
         };
         Ok(Self { generation, scope })
     }

@@ -55,8 +55,9 @@ impl Superblock {
         ] {
             w.u32(field);
         }
-        w.u64(self.layout.probe);
-        for offset in self.layout.journal.into_iter().chain(self.layout.checkpoint) {
+        w.u64(self.layout.probe_offset);
+        for offset in self.layout.journal_offsets.into_iter().chain(self.layout.checkpoint_offsets)
+        {
             w.u64(offset);
         }
         w.u16(u16::try_from(self.roster.len()).unwrap_or(u16::MAX));
@@ -72,9 +73,9 @@ impl Superblock {
             return Err(FormatError::NewerVersion { found: version, supported: VERSION });
         }
         let block_size = r.u32()?;
-        let unknown = r.u64()? & !KNOWN_FEATURES;
-        if unknown != 0 {
-            return Err(FormatError::UnknownFeature { bits: unknown });
+        let unknown_features = r.u64()? & !KNOWN_FEATURES;
+        if unknown_features != 0 {
+            return Err(FormatError::UnknownFeature { bits: unknown_features });
         }
         let epoch = r.u64()?;
         let secret = r.array()?;
@@ -84,12 +85,12 @@ impl Superblock {
         let region_size = r.u64()?;
         let data_offset = r.u64()?;
         let layout = if version == 2 {
-            let planned = FileLayout::plan_v2(size, block_size, average_object)?;
-            if (planned.region_size, planned.data_offset) != (region_size, data_offset) {
+            let v2_layout = FileLayout::plan_v2(size, block_size, average_object)?;
+            if (v2_layout.region_size, v2_layout.data_offset) != (region_size, data_offset) {
                 let reason = "does not follow from the file's size";
                 return Err(FormatError::Field { what: "data offset", value: data_offset, reason });
             }
-            planned
+            v2_layout
         } else {
             FileLayout {
                 size,
@@ -100,9 +101,9 @@ impl Superblock {
                 journal_blocks: r.u32()?,
                 checkpoint_blocks: r.u32()?,
                 rule_blocks: r.u32()?,
-                probe: r.u64()?,
-                journal: [r.u64()?, r.u64()?],
-                checkpoint: [r.u64()?, r.u64()?],
+                probe_offset: r.u64()?,
+                journal_offsets: [r.u64()?, r.u64()?],
+                checkpoint_offsets: [r.u64()?, r.u64()?],
             }
         };
         if !layout.is_valid() {

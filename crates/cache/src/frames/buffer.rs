@@ -77,18 +77,28 @@ impl BodyBuffer {
 }
 
 impl FrameCache {
-    /// Allocates a buffer that receives a body directly into this cache, starting at body offset `at`. `left` is the number of remaining
-    /// bytes, if known. Returns `None` if the body is short, `at` is not a multiple of 2 MiB, or memory is scarce.
-    pub(crate) fn allocate_buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
+    /// Allocates a buffer that receives a body directly into this cache, starting at body offset `offset`. `remaining` is the number of remaining
+    /// bytes, if known. Returns `None` if the body is short, `offset` is not a multiple of 2 MiB, or memory is scarce.
+    pub(crate) fn allocate_buffer(
+        &self,
+        offset: u64,
+        remaining: Option<u64>,
+    ) -> Option<BodyBuffer> {
         // Most bodies of unknown length are short, so treat one as long only after its first 2 MiB.
-        let is_long = at > 0 || left.is_some_and(|left| left >= CHUNK_BYTES as u64);
+        let is_long =
+            offset > 0 || remaining.is_some_and(|remaining| remaining >= CHUNK_BYTES as u64);
         // Writers stop at 3/8 of the memory limit and readers at 1/2, so slow uploads and origins cannot starve the readers.
         let has_room = || self.bytes_in_use() < self.limit() / 8 * 3;
-        if !is_long || !at.is_multiple_of(FRAME_WINDOW_BYTES) || left == Some(0) || !has_room() {
+        if !is_long
+            || !offset.is_multiple_of(FRAME_WINDOW_BYTES)
+            || remaining == Some(0)
+            || !has_room()
+        {
             return None;
         }
-        let left = left.and_then(|left| usize::try_from(left).ok());
-        let space = self.allocate(left.map_or(FRAME_BYTES, |left| left.min(FRAME_BYTES)))?;
+        let remaining = remaining.and_then(|remaining| usize::try_from(remaining).ok());
+        let space =
+            self.allocate(remaining.map_or(FRAME_BYTES, |remaining| remaining.min(FRAME_BYTES)))?;
         Some(BodyBuffer(Memory::Framed(space)))
     }
 }
@@ -97,27 +107,27 @@ impl FrameCache {
 /// into the cache's memory are added.
 #[derive(Debug)]
 pub(crate) struct WindowKeeper {
-    body: u64,
-    written: u64,
+    body_id: u64,
+    written_bytes: u64,
     /// The bytes received so far of the body's current 2 MiB piece, or `None` if this piece is not being cached.
     window: Option<FrameBytes>,
 }
 
 impl WindowKeeper {
-    pub(crate) fn new(body: u64) -> Self {
-        Self { body, written: 0, window: None }
+    pub(crate) fn new(body_id: u64) -> Self {
+        Self { body_id, written_bytes: 0, window: None }
     }
 
     /// Adds the body's next `chunk` to the in-memory cache, if possible. Cached bytes count as verified, so `chunk` must be the very buffer
     /// that was checksummed.
     pub(crate) fn add(&mut self, frames: &FrameCache, chunk: &Bytes, is_last: bool) {
-        if self.written.is_multiple_of(FRAME_WINDOW_BYTES) {
+        if self.written_bytes.is_multiple_of(FRAME_WINDOW_BYTES) {
             self.window = frames.arena().and_then(|arena| arena.adopt(chunk));
         } else if !chunk.is_empty() {
             self.window.take_if(|window| !window.extend(chunk));
         }
-        let key = WindowKey { body: self.body, number: self.written / FRAME_WINDOW_BYTES };
-        self.written += chunk.len() as u64;
+        let key = WindowKey { body: self.body_id, number: self.written_bytes / FRAME_WINDOW_BYTES };
+        self.written_bytes += chunk.len() as u64;
         // Publish the window even while it is incomplete, for readers that stream the body as it arrives.
         if let Some(window) = &self.window
             && (is_last || window.len().is_multiple_of(LONG_BUFFER_BYTES))

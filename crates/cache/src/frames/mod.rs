@@ -58,13 +58,13 @@ pub(crate) struct FrameCache {
     /// The address space for the cache's memory, reserved on first use. Holds `None` if the reservation failed.
     arena: OnceLock<Option<Arc<Arena>>>,
     /// The upper bound on the memory limit, in bytes. This much address space is reserved.
-    most_bytes: u64,
+    max_bytes: u64,
     /// The current memory limit, as a number of 2 MiB frames.
     limit: AtomicUsize,
     /// Computes `limit` from the available system memory, and approves each new allocation.
     pub(crate) budget: MemoryBudget,
     /// Held while a new limit is computed and applied, so that a stale limit cannot overwrite a newer limit.
-    following: Mutex<()>,
+    limit_update_lock: Mutex<()>,
     /// Whether zero-copy sends with `vmsplice` are safe on this system. Caches the result of the self-test in `send.rs`.
     is_splice_safe: OnceLock<bool>,
     table: RwLock<FrameTable>,
@@ -81,7 +81,7 @@ pub(crate) struct FrameCache {
 pub(crate) struct LoadTicket {
     loads: Arc<Mutex<HashMap<WindowKey, watch::Receiver<()>>>>,
     key: WindowKey,
-    _ended: watch::Sender<()>,
+    _done_sender: watch::Sender<()>,
 }
 
 impl Drop for LoadTicket {
@@ -91,13 +91,13 @@ impl Drop for LoadTicket {
 }
 
 impl FrameCache {
-    pub(crate) fn new(most_bytes: u64) -> Self {
+    pub(crate) fn new(max_bytes: u64) -> Self {
         Self {
             arena: OnceLock::new(),
-            most_bytes,
+            max_bytes,
             limit: AtomicUsize::new(0),
             budget: MemoryBudget::default(),
-            following: Mutex::new(()),
+            limit_update_lock: Mutex::new(()),
             is_splice_safe: OnceLock::new(),
             table: RwLock::default(),
             loads: Arc::default(),
@@ -109,19 +109,20 @@ impl FrameCache {
     /// Recomputes the memory limit from the available memory, and applies it. Returns the delay until the next call, or `None` if no call
     /// is needed before the next allocation.
     pub(crate) fn update_limit(&self) -> Option<Duration> {
-        let _following = self.following.lock();
+        let _guard = self.limit_update_lock.lock();
         let allowance = self.budget.update_allowance(|| self.resident_bytes());
         self.set_limit(allowance.limit);
-        allowance.pause
+        allowance.next_check_delay
     }
 
     /// Sets the memory limit, and returns excess memory to the system. Memory that readers still hold is returned by a later call. May
     /// block.
     pub(crate) fn set_limit(&self, bytes: u64) {
-        let wanted = bytes_to_frames(bytes);
-        let arena = if wanted > 0 { self.reserve(wanted) } else { self.arena() };
+        let requested_frames = bytes_to_frames(bytes);
+        let arena =
+            if requested_frames > 0 { self.reserve(requested_frames) } else { self.arena() };
         let Some(arena) = arena else { return };
-        let limit = wanted.min(arena.capacity());
+        let limit = requested_frames.min(arena.capacity());
         self.limit.store(limit, Ordering::Relaxed);
         while arena.in_use() > limit && self.table.write().evict(limit) {
             arena.trim(limit);
@@ -129,13 +130,13 @@ impl FrameCache {
         arena.trim(limit);
     }
 
-    /// Reserves address space on the first call: enough for the highest possible limit, or failing that for `wanted` frames. Returns `None`
+    /// Reserves address space on the first call: enough for the highest possible limit, or failing that for `requested_frames` frames. Returns `None`
     /// if both attempts failed.
-    fn reserve(&self, wanted: usize) -> Option<&Arc<Arena>> {
+    fn reserve(&self, requested_frames: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);
-            let max_frames = bytes_to_frames(self.most_bytes);
-            let arena = Arena::new(max_frames).or_else(|_| Arena::new(wanted.min(max_frames)));
+            let max_frames = bytes_to_frames(self.max_bytes);
+            let arena = Arena::new(max_frames).or_else(|_| Arena::new(requested_frames.min(max_frames)));
             let arena = arena.inspect_err(|error| {
                 tracing::warn!(%error, "the system gives no memory for frames; long bodies pass the page cache");
             });
@@ -249,10 +250,10 @@ impl FrameCache {
     }
 
     /// Frees all cached pieces of a removed body. `len` is an upper bound on the body's length.
-    pub(crate) fn remove_body(&self, body: u64, len: u64) {
+    pub(crate) fn remove_body(&self, body_id: u64, len: u64) {
         if self.arena().is_some() {
-            for number in 0..len.div_ceil(FRAME_WINDOW_BYTES) {
-                self.table.write().remove(WindowKey { body, number });
+            for index in 0..len.div_ceil(FRAME_WINDOW_BYTES) {
+                self.table.write().remove(WindowKey { body: body_id, number: index });
             }
         }
     }
@@ -261,12 +262,12 @@ impl FrameCache {
     /// the other read ends.
     pub(crate) fn begin_load(&self, key: WindowKey) -> Result<LoadTicket, watch::Receiver<()>> {
         let mut loads = self.loads.lock();
-        if let Some(other) = loads.get(&key) {
-            return Err(other.clone());
+        if let Some(running_load) = loads.get(&key) {
+            return Err(running_load.clone());
         }
-        let (ended, waiting) = watch::channel(());
-        loads.insert(key, waiting);
-        Ok(LoadTicket { loads: self.loads.clone(), key, _ended: ended })
+        let (done_sender, done_receiver) = watch::channel(());
+        loads.insert(key, done_receiver);
+        Ok(LoadTicket { loads: self.loads.clone(), key, _done_sender: done_sender })
     }
 }
 

@@ -67,15 +67,15 @@ fn has_pipe() -> bool {
 
 fn take_pipe() -> Option<SplicePipe> {
     PIPE.take().or_else(|| {
-        if REFUSED.get().is_some_and(|at| at.elapsed() < PIPE_RETRY_DELAY) {
+        if REFUSED.get().is_some_and(|failed_at| failed_at.elapsed() < PIPE_RETRY_DELAY) {
             return None;
         }
-        let refused = |error: &io::Error| {
+        let record_failure = |error: &io::Error| {
             if REFUSED.replace(Some(Instant::now())).is_none() {
                 tracing::info!(%error, "a thread gets no large pipe, so it copies frames into sockets; check fs.pipe-user-pages-soft");
             }
         };
-        SplicePipe::new().and_then(SplicePipe::enlarged).inspect_err(refused).ok()
+        SplicePipe::new().and_then(SplicePipe::enlarged).inspect_err(record_failure).ok()
     })
 }
 
@@ -90,17 +90,18 @@ fn splice(arena: &Arena, socket: BorrowedFd<'_>, run: &[IoSlice<'_>]) -> Option<
 fn probe_splice_safety() -> io::Result<bool> {
     let arena = Arena::new(1)?;
     let (sender, mut receiver) = socket_pair()?;
-    let filled = |byte| {
+    let fill_frame = |byte| {
         let mut space = arena.take(1)?.cut(PROBE_BYTES)?;
         space.unfilled().fill(byte);
         space.advance(PROBE_BYTES);
         Some(space.filled())
     };
-    let old = filled(0xa5).ok_or(io::ErrorKind::OutOfMemory)?;
-    let spliced = SplicePipe::new()?.send(&arena, sender.as_fd(), &[IoSlice::new(old.as_ref())]);
+    let old_bytes = fill_frame(0xa5).ok_or(io::ErrorKind::OutOfMemory)?;
+    let spliced =
+        SplicePipe::new()?.send(&arena, sender.as_fd(), &[IoSlice::new(old_bytes.as_ref())]);
     let mut received = vec![0; spliced.ok_or(io::ErrorKind::Unsupported)?.0?];
-    drop(old);
-    let _new = filled(0x5a).ok_or(io::ErrorKind::OutOfMemory)?;
+    drop(old_bytes);
+    let _new_bytes = fill_frame(0x5a).ok_or(io::ErrorKind::OutOfMemory)?;
     receiver.read_exact(&mut received)?;
     Ok(!received.is_empty() && received.iter().all(|byte| *byte == 0xa5))
 }

@@ -120,9 +120,12 @@ impl FrameTable {
         }
         self.remove(key);
         self.admit(bytes.frame(), limit).windows.push(key);
-        let unread = AtomicUsize::new(if source == WindowSource::Disk { bytes.len() } else { 0 });
-        self.windows
-            .insert(key, Window { bytes, uses: self.history.recall(key.to_hash()), unread });
+        let unread_bytes =
+            AtomicUsize::new(if source == WindowSource::Disk { bytes.len() } else { 0 });
+        self.windows.insert(
+            key,
+            Window { bytes, uses: self.history.recall(key.to_hash()), unread: unread_bytes },
+        );
         self.history.grow_for(self.frames.len(), self.windows.len());
     }
 
@@ -156,17 +159,18 @@ impl FrameTable {
     /// Evicts one frame from a table with a capacity of `limit` frames. Returns `false` if readers or writers hold all frames.
     pub(super) fn evict(&mut self, limit: usize) -> bool {
         let candidate = self.oldest(Queue::Probation);
-        let probation = probation_frames(limit);
+        let min_probation_len = probation_frames(limit);
         // Do not evict a very new frame. If clients hold most frames in the probation queue, the remaining ones may not have been read yet.
         let age = candidate
             .and_then(|index| self.frames.get(&index))
             .map(|resident| self.admitted - resident.number);
-        let is_due = self.len(Queue::Protected) <= limit - probation && age > Some(probation / 4);
+        let is_due = self.len(Queue::Protected) <= limit - min_probation_len
+            && age > Some(min_probation_len / 4);
         let victim = match (candidate, self.least_used()) {
-            (Some(candidate), Some((protected, worth))) if is_due => {
+            (Some(candidate), Some((protected, protected_score))) if is_due => {
                 // Promote the candidate if it has more reads, or if the protected frame was read only once. Among frames read once, this
                 // favours the newer one.
-                if worth <= READ_ONCE_SCORE || worth < self.score(candidate) {
+                if protected_score <= READ_ONCE_SCORE || protected_score < self.score(candidate) {
                     self.enqueue(candidate, Queue::Protected);
                     protected
                 } else {
@@ -183,21 +187,27 @@ impl FrameTable {
 
     /// Returns the table entry for `frame`. A new frame is first inserted at the back of the probation queue.
     fn admit(&mut self, frame: &Arc<Frame>, limit: usize) -> &mut Resident {
-        let probation = probation_frames(limit);
-        if self.len(Queue::Probation) > probation
-            && self.len(Queue::Protected) < limit - probation
+        let min_probation_len = probation_frames(limit);
+        if self.len(Queue::Probation) > min_probation_len
+            && self.len(Queue::Protected) < limit - min_probation_len
             && let Some((_, &oldest)) = self.queues[Queue::Probation as usize].first_key_value()
         {
             self.enqueue(oldest, Queue::Protected);
         }
         self.frames.entry(frame.index()).or_insert_with(|| {
             let queue = Queue::Probation;
-            let turn = self.next_turn;
-            let number = self.admitted;
-            self.next_turn = turn + 1;
-            self.admitted = number + 1;
-            self.queues[queue as usize].insert(turn, frame.index());
-            Resident { frame: frame.clone(), windows: Vec::new(), queue, turn, number }
+            let queue_sequence = self.next_turn;
+            let insert_sequence = self.admitted;
+            self.next_turn = queue_sequence + 1;
+            self.admitted = insert_sequence + 1;
+            self.queues[queue as usize].insert(queue_sequence, frame.index());
+            Resident {
+                frame: frame.clone(),
+                windows: Vec::new(),
+                queue,
+                turn: queue_sequence,
+                number: insert_sequence,
+            }
         })
     }
 
@@ -230,17 +240,17 @@ impl FrameTable {
     /// Samples the front of the protected queue, and returns the least used frame's index and [`Self::score`]. Sampled frames move to the
     /// back, so the next call samples different frames.
     fn least_used(&mut self) -> Option<(usize, u64)> {
-        let mut least: Option<(usize, u64)> = None;
+        let mut lowest: Option<(usize, u64)> = None;
         for _ in 0..EVICTION_SAMPLES {
             let Some(index) = self.oldest(Queue::Protected) else { break };
             self.enqueue(index, Queue::Protected);
-            let worth = self.score(index);
-            least = least.filter(|(_, least)| *least <= worth).or(Some((index, worth)));
-            if worth <= READ_ONCE_SCORE {
+            let score = self.score(index);
+            lowest = lowest.filter(|(_, lowest)| *lowest <= score).or(Some((index, score)));
+            if score <= READ_ONCE_SCORE {
                 break;
             }
         }
-        least
+        lowest
     }
 
     /// Scores a frame for eviction: the number of bytes recently read from it, times [`ONE_READ`]. A higher score makes the frame more

@@ -25,59 +25,65 @@ pub(super) struct UseHistory {
     halvings: AtomicU32,
     /// The repeated reads since the use counts were last halved, scaled by [`ONE_READ`]. First reads are excluded, so that a scan does not
     /// age the counts.
-    repeats: AtomicU64,
+    repeat_reads: AtomicU64,
     /// A hash table of evicted body pieces, as `(upper half of the hash, use count)`. On a collision, the newer entry wins.
     ghosts: Vec<(u32, u32)>,
     /// The number of cached body pieces, as of the last insertion.
-    windows: usize,
+    window_count: usize,
 }
 
 impl UseHistory {
-    pub(super) fn count(&self, uses: &UseCount) -> u32 {
-        let stored = uses.0.load(Ordering::Relaxed);
-        let now = self.halvings.load(Ordering::Relaxed);
-        let age = (now << COUNT_BITS).wrapping_sub(stored & !MAX_USE_COUNT) >> COUNT_BITS;
-        (stored & MAX_USE_COUNT).checked_shr(age).unwrap_or(0)
+    pub(super) fn count(&self, use_count: &UseCount) -> u32 {
+        let packed_count = use_count.0.load(Ordering::Relaxed);
+        let halvings = self.halvings.load(Ordering::Relaxed);
+        let missed_halvings =
+            (halvings << COUNT_BITS).wrapping_sub(packed_count & !MAX_USE_COUNT) >> COUNT_BITS;
+        (packed_count & MAX_USE_COUNT).checked_shr(missed_halvings).unwrap_or(0)
     }
 
-    /// Adds to `uses` a read of `bytes` bytes from a body piece of `len` bytes. Concurrent updates may be lost.
-    pub(super) fn add(&self, uses: &UseCount, bytes: usize, len: usize) {
-        let share = (bytes * ONE_READ as usize).div_ceil(len.max(1));
-        let share = u32::try_from(share).unwrap_or(ONE_READ);
-        let before = self.count(uses);
-        let now = self.halvings.load(Ordering::Relaxed);
-        uses.0.store(now << COUNT_BITS | (before + share).min(MAX_USE_COUNT), Ordering::Relaxed);
-        let remembered = (self.ghosts.len() + self.windows) as u64;
-        let period = READS_BEFORE_HALVING * remembered * u64::from(ONE_READ);
-        if before >= ONE_READ && self.repeats.fetch_add(share.into(), Ordering::Relaxed) >= period {
-            self.repeats.store(0, Ordering::Relaxed);
-            self.halvings.store(now.wrapping_add(1), Ordering::Relaxed);
+    /// Adds to `use_count` a read of `bytes` bytes from a body piece of `len` bytes. Concurrent updates may be lost.
+    pub(super) fn add(&self, use_count: &UseCount, bytes: usize, len: usize) {
+        let increment = (bytes * ONE_READ as usize).div_ceil(len.max(1));
+        let increment = u32::try_from(increment).unwrap_or(ONE_READ);
+        let old_count = self.count(use_count);
+        let halvings = self.halvings.load(Ordering::Relaxed);
+        use_count.0.store(
+            halvings << COUNT_BITS | (old_count + increment).min(MAX_USE_COUNT),
+            Ordering::Relaxed,
+        );
+        let entries = (self.ghosts.len() + self.window_count) as u64;
+        let period = READS_BEFORE_HALVING * entries * u64::from(ONE_READ);
+        if old_count >= ONE_READ
+            && self.repeat_reads.fetch_add(increment.into(), Ordering::Relaxed) >= period
+        {
+            self.repeat_reads.store(0, Ordering::Relaxed);
+            self.halvings.store(halvings.wrapping_add(1), Ordering::Relaxed);
         }
     }
 
-    /// Grows the eviction history to suit a RAM cache of `frames` 2 MiB blocks. `windows` is the number of cached body pieces. Growing
+    /// Grows the eviction history to suit a RAM cache of `frame_count` 2 MiB blocks. `window_count` is the number of cached body pieces. Growing
     /// clears the history, so the size is rounded up to a power of two to make growing rare.
-    pub(super) fn grow_for(&mut self, frames: usize, windows: usize) {
-        self.windows = windows;
-        let wanted = (frames * GHOSTS_PER_FRAME).next_power_of_two();
-        if self.ghosts.len() < wanted {
-            self.ghosts = vec![(0, 0); wanted];
+    pub(super) fn grow_for(&mut self, frame_count: usize, window_count: usize) {
+        self.window_count = window_count;
+        let slot_count = (frame_count * GHOSTS_PER_FRAME).next_power_of_two();
+        if self.ghosts.len() < slot_count {
+            self.ghosts = vec![(0, 0); slot_count];
         }
     }
 
     /// Saves the use count of an evicted body piece under its `hash`.
-    pub(super) fn remember(&mut self, hash: u64, uses: &UseCount) {
-        let (place, mark) = self.slot_and_tag(hash);
-        if let Some(ghost) = self.ghosts.get_mut(place) {
-            *ghost = (mark, uses.0.load(Ordering::Relaxed));
+    pub(super) fn remember(&mut self, hash: u64, use_count: &UseCount) {
+        let (slot, tag) = self.slot_and_tag(hash);
+        if let Some(ghost) = self.ghosts.get_mut(slot) {
+            *ghost = (tag, use_count.0.load(Ordering::Relaxed));
         }
     }
 
     /// Returns the use count that [`Self::remember`] saved under `hash`, or zero if there is no entry.
     pub(super) fn recall(&self, hash: u64) -> UseCount {
-        let (place, mark) = self.slot_and_tag(hash);
-        let ghost = self.ghosts.get(place).filter(|(ghost_mark, _)| *ghost_mark == mark);
-        UseCount(AtomicU32::new(ghost.map_or(0, |(_, uses)| *uses)))
+        let (slot, tag) = self.slot_and_tag(hash);
+        let ghost = self.ghosts.get(slot).filter(|(ghost_tag, _)| *ghost_tag == tag);
+        UseCount(AtomicU32::new(ghost.map_or(0, |(_, use_count)| *use_count)))
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "each is a part of the hash")]

@@ -35,9 +35,9 @@ pub(crate) trait IoEngine: Send + Sync + 'static {
     /// The backend's name, as `--io` spells it.
     fn name(&self) -> &'static str;
 
-    /// Writes the buffers consecutively. Each buffer's address and length must be a multiple of 4096. The guard `keep` is dropped when the
+    /// Writes the buffers consecutively. Each buffer's address and length must be a multiple of 4096. The guard `guard` is dropped when the
     /// write completes, even if the caller stops waiting.
-    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: IoGuard) -> Completion<()>;
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, guard: IoGuard) -> Completion<()>;
 
     /// Fills a buffer with exactly `len` bytes.
     fn read(&self, buffer: PooledBuffer, offset: u64, len: usize) -> Completion<PooledBuffer>;
@@ -55,8 +55,8 @@ pub(crate) type CompletionSender<T> = oneshot::Sender<io::Result<T>>;
 
 impl<T> Completion<T> {
     pub(crate) fn pair() -> (CompletionSender<T>, Self) {
-        let (done, waiting) = oneshot::channel();
-        (done, Self(waiting))
+        let (sender, receiver) = oneshot::channel();
+        (sender, Self(receiver))
     }
 }
 
@@ -64,7 +64,10 @@ impl<T> Future for Completion<T> {
     type Output = io::Result<T>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let lost = || Err(io::Error::new(io::ErrorKind::BrokenPipe, "the I/O backend has stopped"));
-        Pin::new(&mut self.0).poll(context).map(|outcome| outcome.unwrap_or_else(|_| lost()))
+        let stopped_error =
+            || Err(io::Error::new(io::ErrorKind::BrokenPipe, "the I/O backend has stopped"));
+        Pin::new(&mut self.0)
+            .poll(context)
+            .map(|outcome| outcome.unwrap_or_else(|_| stopped_error()))
     }
 }

@@ -30,15 +30,15 @@ impl BlockingPool {
         Self::with_start(threads, lower_thread_priority)
     }
 
-    /// Creates a pool whose threads call `start` before their first job.
-    pub(crate) fn with_start(threads: usize, start: fn()) -> io::Result<Self> {
+    /// Creates a pool whose threads call `on_start` before their first job.
+    pub(crate) fn with_start(threads: usize, on_start: fn()) -> io::Result<Self> {
         let (sender, receiver) = queue::bounded::<Job>(MAX_QUEUED);
         let receiver = Arc::new(receiver);
         let threads: io::Result<Vec<_>> = (0..threads.max(1))
             .map(|number| {
                 let receiver = receiver.clone();
                 std::thread::Builder::new().name(format!("sw-io-{number}")).spawn(move || {
-                    start();
+                    on_start();
                     run_worker(&receiver);
                 })
             })
@@ -53,9 +53,9 @@ impl BlockingPool {
         R: Send + 'static,
         J: FnOnce() -> R + Send + 'static,
     {
-        let (done, waiting) = oneshot::channel();
-        self.submit(Box::new(move || drop(done.send(job()))));
-        async move { waiting.await.ok() }
+        let (sender, receiver) = oneshot::channel();
+        self.submit(Box::new(move || drop(sender.send(job()))));
+        async move { receiver.await.ok() }
     }
 
     /// Queues an optional job, or drops the job if [`MAX_QUEUED_FOR_HINTS`] jobs are already waiting.

@@ -13,9 +13,9 @@ use crate::zero_copy::FileRange;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RewriteSafety {
     /// Whether reads return bytes that were written with `O_DIRECT`.
-    pub(crate) coherent: bool,
+    pub(crate) is_coherent: bool,
     /// Whether bytes that `sendfile` has queued on a socket stay the same when the file is rewritten.
-    pub(crate) sendfile_safe: bool,
+    pub(crate) is_sendfile_safe: bool,
 }
 
 /// The read timeout of the probe's socket. It is generous, because queued bytes may arrive late on a busy machine, and
@@ -27,27 +27,27 @@ const PROBE_READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn probe_rewrite_safety(
     file: &CacheFile,
     buffer: &mut PooledBuffer,
-    scratch: u64,
+    scratch_offset: u64,
 ) -> io::Result<RewriteSafety> {
     let len = buffer.capacity();
     buffer.set_len(len).map_err(io::Error::other)?;
-    write_pattern(file, buffer, scratch, 0xa5)?;
-    let mut back = vec![0; len];
-    file.read_at(&mut back, scratch)?;
-    let queued = queue_by_sendfile(file, FileRange { offset: scratch, len: len as u64 });
-    write_pattern(file, buffer, scratch, 0x5a)?;
-    file.read_at(&mut back, scratch)?;
-    let coherent = back.iter().all(|byte| *byte == 0x5a);
-    let sendfile_safe = match queued {
-        Ok((mut socket, sent)) if sent > 0 => {
-            let mut received = vec![0; sent];
+    write_pattern(file, buffer, scratch_offset, 0xa5)?;
+    let mut read_buffer = vec![0; len];
+    file.read_at(&mut read_buffer, scratch_offset)?;
+    let queued = queue_by_sendfile(file, FileRange { offset: scratch_offset, len: len as u64 });
+    write_pattern(file, buffer, scratch_offset, 0x5a)?;
+    file.read_at(&mut read_buffer, scratch_offset)?;
+    let is_coherent = read_buffer.iter().all(|byte| *byte == 0x5a);
+    let is_sendfile_safe = match queued {
+        Ok((mut socket, sent_bytes)) if sent_bytes > 0 => {
+            let mut received = vec![0; sent_bytes];
             socket.read_exact(&mut received).is_ok() && received.iter().all(|byte| *byte == 0xa5)
         }
         _ => false,
     };
-    let sendfile_safe = coherent && sendfile_safe;
-    file.allow_sendfile(sendfile_safe);
-    Ok(RewriteSafety { coherent, sendfile_safe })
+    let is_sendfile_safe = is_coherent && is_sendfile_safe;
+    file.allow_sendfile(is_sendfile_safe);
+    Ok(RewriteSafety { is_coherent, is_sendfile_safe })
 }
 
 fn write_pattern(

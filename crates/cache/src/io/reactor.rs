@@ -32,23 +32,23 @@ pub(crate) struct Reactor {
 #[derive(Debug)]
 struct Shared {
     /// The wake-up channel of each pending [`Reactor::writable`] call. Holds `None` once the reactor thread has exited.
-    waiting: Mutex<Option<HashMap<Token, oneshot::Sender<()>>>>,
-    stop: Waker,
+    waiters: Mutex<Option<HashMap<Token, oneshot::Sender<()>>>>,
+    stop_waker: Waker,
 }
 
 impl Reactor {
     pub(crate) fn start() -> io::Result<Self> {
         let poll = Poll::new()?;
         let registry = poll.registry().try_clone()?;
-        let stop = Waker::new(&registry, STOP_TOKEN)?;
-        let shared = Arc::new(Shared { waiting: Mutex::new(Some(HashMap::new())), stop });
+        let stop_waker = Waker::new(&registry, STOP_TOKEN)?;
+        let shared = Arc::new(Shared { waiters: Mutex::new(Some(HashMap::new())), stop_waker });
         let thread = std::thread::Builder::new().name("sw-sockets".to_owned()).spawn({
             let shared = shared.clone();
             move || {
                 if let Err(error) = shared.dispatch(poll) {
                     tracing::error!(%error, "waiting for sockets failed, so transfers to full sockets fail");
                 }
-                let _unanswered = shared.waiting.lock().take();
+                let _waiters = shared.waiters.lock().take();
             }
         })?;
         Ok(Self {
@@ -61,14 +61,14 @@ impl Reactor {
 
     /// Waits until the socket is writable or has failed. Cancel-safe.
     pub(crate) async fn writable(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
-        let ended = || io::Error::other("the thread that waits for sockets has ended");
+        let stopped_error = || io::Error::other("the thread that waits for sockets has ended");
         let token = self.new_token();
-        let (notify, notified) = oneshot::channel();
-        self.shared.waiting.lock().as_mut().ok_or_else(ended)?.insert(token, notify);
+        let (sender, receiver) = oneshot::channel();
+        self.shared.waiters.lock().as_mut().ok_or_else(stopped_error)?.insert(token, sender);
         let _entry = Entry { shared: &self.shared, token };
         // Registration fires an event if the socket is already writable, so no wakeup is lost between the failed send and this call.
         let _registration = Registration::new(&self.registry, socket, token)?;
-        notified.await.map_err(|_| ended())
+        receiver.await.map_err(|_| stopped_error())
     }
 
     fn new_token(&self) -> Token {
@@ -85,7 +85,7 @@ impl Reactor {
 impl Drop for Reactor {
     fn drop(&mut self) {
         // Do not join the reactor thread from itself. That can happen if waking a task drops the last clone of the cache.
-        if self.shared.stop.wake().is_ok()
+        if self.shared.stop_waker.wake().is_ok()
             && let Some(thread) = self.thread.take()
             && thread.thread().id() != std::thread::current().id()
         {
@@ -107,15 +107,15 @@ impl Shared {
                 if event.token() == STOP_TOKEN {
                     return Ok(());
                 }
-                if let Some(notify) = self.remove(event.token()) {
-                    let _was_cancelled = notify.send(());
+                if let Some(waiter) = self.remove(event.token()) {
+                    let _was_cancelled = waiter.send(());
                 }
             }
         }
     }
 
     fn remove(&self, token: Token) -> Option<oneshot::Sender<()>> {
-        self.waiting.lock().as_mut()?.remove(&token)
+        self.waiters.lock().as_mut()?.remove(&token)
     }
 }
 

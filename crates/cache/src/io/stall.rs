@@ -16,9 +16,9 @@ thread_local! {
 
 impl Seen {
     fn now(tick_ms: u64) -> Self {
-        let now = Self { tick_ms, reads: thread_reads() };
-        SEEN.set(now);
-        now
+        let sample = Self { tick_ms, reads: thread_reads() };
+        SEEN.set(sample);
+        sample
     }
 }
 
@@ -29,14 +29,14 @@ impl Seen {
 /// undetected.
 pub(crate) fn detect_disk_wait<T>(call: impl FnOnce() -> T) -> (T, bool) {
     let started_ms = tick_ms();
-    let mut seen = SEEN.get();
-    if seen.tick_ms != started_ms {
-        seen = Seen::now(started_ms);
+    let mut baseline = SEEN.get();
+    if baseline.tick_ms != started_ms {
+        baseline = Seen::now(started_ms);
     }
     let result = call();
     let ended_ms = tick_ms();
-    let stalled = ended_ms != started_ms && Seen::now(ended_ms).reads != seen.reads;
-    (result, stalled)
+    let waited_for_disk = ended_ms != started_ms && Seen::now(ended_ms).reads != baseline.reads;
+    (result, waited_for_disk)
 }
 
 /// Resamples this thread's disk read counter, so that the intentional reads made so far are not reported as a stall.

@@ -29,10 +29,10 @@ impl StandardEngine {
         &self,
         work: impl FnOnce(&dyn Device) -> io::Result<T> + Send + 'static,
     ) -> Completion<T> {
-        let (done, completion) = Completion::pair();
+        let (sender, completion) = Completion::pair();
         let device = self.device.clone();
         // Drop the pool's future. The job still runs, and sends its result to `completion`.
-        drop(self.pool.run(move || drop(done.send(work(&*device)))));
+        drop(self.pool.run(move || drop(sender.send(work(&*device)))));
         completion
     }
 }
@@ -42,13 +42,13 @@ impl IoEngine for StandardEngine {
         self.name
     }
 
-    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: IoGuard) -> Completion<()> {
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, guard: IoGuard) -> Completion<()> {
         self.start(move |device| {
             let slices: Vec<IoSlice<'_>> =
                 buffers.iter().map(|buffer| IoSlice::new(buffer)).collect();
-            let written = device.write_vectored_at(&slices, offset);
-            drop(keep);
-            written
+            let result = device.write_vectored_at(&slices, offset);
+            drop(guard);
+            result
         })
     }
 

@@ -19,15 +19,15 @@ use crate::sys::ring::{EventFd, Operation, Ring};
 /// The I/O backend that uses io_uring.
 pub(crate) struct UringEngine {
     requests: Option<Sender<Request>>,
-    wake: Arc<EventFd>,
+    eventfd: Arc<EventFd>,
     thread: Option<JoinHandle<()>>,
 }
 
 struct Request {
     operation: Operation,
-    done: Finish,
+    completion: Finish,
     /// A guard that counts the operation as in flight. `None` until the operation is submitted to the kernel.
-    watched: Option<WatchedOperation>,
+    in_flight_guard: Option<WatchedOperation>,
 }
 
 enum Finish {
@@ -45,26 +45,26 @@ const MAX_WAITING: usize = 64 * 1024;
 impl UringEngine {
     /// Sets up io_uring and starts the thread that drives it. Fails if the kernel does not support or allow io_uring.
     pub(crate) fn start(device: Arc<CacheFile>) -> io::Result<Self> {
-        let wake = Arc::new(EventFd::new()?);
+        let eventfd = Arc::new(EventFd::new()?);
         let mut ring = Ring::new(QUEUE_DEPTH)?;
         ring.probe()?;
         let (requests, receiver) = crossbeam_channel::bounded(MAX_WAITING);
         let thread = {
-            let wake = wake.clone();
+            let eventfd = eventfd.clone();
             std::thread::Builder::new()
                 .name("sw-uring".into())
-                .spawn(move || drive(ring, &device, &receiver, &wake))?
+                .spawn(move || drive(ring, &device, &receiver, &eventfd))?
         };
-        Ok(Self { requests: Some(requests), wake, thread: Some(thread) })
+        Ok(Self { requests: Some(requests), eventfd, thread: Some(thread) })
     }
 
-    fn submit(&self, operation: Operation, done: Finish) {
+    fn submit(&self, operation: Operation, completion: Finish) {
         // If the queue is full, the request is dropped. That closes its result channel, so the caller gets an error.
-        let queued = self.requests.as_ref().is_some_and(|requests| {
-            requests.try_send(Request { operation, done, watched: None }).is_ok()
+        let is_queued = self.requests.as_ref().is_some_and(|requests| {
+            requests.try_send(Request { operation, completion, in_flight_guard: None }).is_ok()
         });
-        if queued {
-            self.wake.signal();
+        if is_queued {
+            self.eventfd.signal();
         }
     }
 }
@@ -74,17 +74,17 @@ impl IoEngine for UringEngine {
         "io_uring"
     }
 
-    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: IoGuard) -> Completion<()> {
-        let (done, completion) = Completion::pair();
-        self.submit(Operation::write(buffers, offset), Finish::Write(done, keep));
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, guard: IoGuard) -> Completion<()> {
+        let (sender, completion) = Completion::pair();
+        self.submit(Operation::write(buffers, offset), Finish::Write(sender, guard));
         completion
     }
 
     fn read(&self, buffer: PooledBuffer, offset: u64, len: usize) -> Completion<PooledBuffer> {
-        let (done, completion) = Completion::pair();
+        let (sender, completion) = Completion::pair();
         match Operation::read(buffer, offset, len) {
-            Ok(operation) => self.submit(operation, Finish::Read(done)),
-            Err(error) => drop(done.send(Err(error))),
+            Ok(operation) => self.submit(operation, Finish::Read(sender)),
+            Err(error) => drop(sender.send(Err(error))),
         }
         completion
     }
@@ -93,7 +93,7 @@ impl IoEngine for UringEngine {
 impl Drop for UringEngine {
     fn drop(&mut self) {
         self.requests = None;
-        self.wake.signal();
+        self.eventfd.signal();
         if let Some(thread) =
             self.thread.take().filter(|thread| thread.thread().id() != std::thread::current().id())
         {
@@ -109,27 +109,27 @@ const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(10);
 /// The ring's thread. Submits requests while there is room, waits for completions, and answers the callers. Ends when
 /// the channel is closed and no operation is under way.
 fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd: &EventFd) {
-    let mut under_way: HashMap<u64, Request> = HashMap::new();
+    let mut in_flight: HashMap<u64, Request> = HashMap::new();
     let mut next_id = WAKE_ID + 1;
-    let mut open = true;
-    let mut waker_armed = false;
-    while open || !under_way.is_empty() {
-        if open && !waker_armed {
-            waker_armed = ring.read_wake(eventfd, WAKE_ID).is_ok();
+    let mut is_open = true;
+    let mut is_waker_armed = false;
+    while is_open || !in_flight.is_empty() {
+        if is_open && !is_waker_armed {
+            is_waker_armed = ring.read_wake(eventfd, WAKE_ID).is_ok();
         }
-        while under_way.len() < QUEUE_DEPTH as usize - 2 {
+        while in_flight.len() < QUEUE_DEPTH as usize - 2 {
             match requests.try_recv() {
                 Ok(request) => {
-                    submit_request(&mut ring, file, request, next_id, &mut under_way);
+                    submit_request(&mut ring, file, request, next_id, &mut in_flight);
                     next_id += 1;
                 }
                 Err(error) => {
-                    open &= !error.is_disconnected();
+                    is_open &= !error.is_disconnected();
                     break;
                 }
             }
         }
-        if !open && under_way.is_empty() {
+        if !is_open && in_flight.is_empty() {
             break;
         }
         if let Err(error) = ring.wait() {
@@ -139,9 +139,9 @@ fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd
         }
         while let Some((id, result)) = ring.completed() {
             if id == WAKE_ID {
-                waker_armed = false;
-            } else if let Some(request) = under_way.remove(&id) {
-                handle_completion(&mut ring, file, request, result, id, &mut under_way);
+                is_waker_armed = false;
+            } else if let Some(request) = in_flight.remove(&id) {
+                handle_completion(&mut ring, file, request, result, id, &mut in_flight);
             }
         }
     }
@@ -153,11 +153,11 @@ fn submit_request(
     file: &CacheFile,
     mut request: Request,
     id: u64,
-    under_way: &mut HashMap<u64, Request>,
+    in_flight: &mut HashMap<u64, Request>,
 ) {
-    request.watched.get_or_insert_with(|| file.watch.begin());
+    request.in_flight_guard.get_or_insert_with(|| file.watch.begin());
     match ring.push(file.descriptors(), &mut request.operation, id) {
-        Ok(()) => drop(under_way.insert(id, request)),
+        Ok(()) => drop(in_flight.insert(id, request)),
         Err(error) => finish(request, Err(error)),
     }
 }
@@ -169,26 +169,26 @@ fn handle_completion(
     mut request: Request,
     result: i32,
     id: u64,
-    under_way: &mut HashMap<u64, Request>,
+    in_flight: &mut HashMap<u64, Request>,
 ) {
     match request.operation.advance(result) {
         Ok(true) => finish(request, Ok(())),
-        Ok(false) => submit_request(ring, file, request, id, under_way),
+        Ok(false) => submit_request(ring, file, request, id, in_flight),
         Err(error) => finish(request, Err(error)),
     }
 }
 
 fn finish(request: Request, result: io::Result<()>) {
-    let Request { operation, done, watched } = request;
-    drop(watched);
-    match done {
-        Finish::Write(done, keep) => {
-            drop((keep, operation));
-            drop(done.send(result));
+    let Request { operation, completion, in_flight_guard } = request;
+    drop(in_flight_guard);
+    match completion {
+        Finish::Write(completion, guard) => {
+            drop((guard, operation));
+            drop(completion.send(result));
         }
-        Finish::Read(done) => {
+        Finish::Read(completion) => {
             let buffer = operation.into_buffer();
-            drop(done.send(
+            drop(completion.send(
                 result.and_then(|()| buffer.ok_or_else(|| io::ErrorKind::InvalidData.into())),
             ));
         }

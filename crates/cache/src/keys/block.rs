@@ -34,7 +34,7 @@ pub(super) fn block_address(blob: u64, block: usize) -> u64 {
 pub(super) struct NameBlocks {
     /// The full blocks, followed by the current block, which is not zero-padded yet.
     bytes: Vec<u8>,
-    last: Vec<u8>,
+    last_name: Vec<u8>,
 }
 
 impl NameBlocks {
@@ -45,33 +45,33 @@ impl NameBlocks {
 
     /// The most recently appended entry.
     pub(super) fn last(&self) -> &[u8] {
-        &self.last
+        &self.last_name
     }
 
     /// Whether the entry `name` fits into the current block.
     pub(super) fn has_room_for(&self, name: &[u8]) -> bool {
-        let Some(used) = self.bytes.len().checked_sub(1).map(|last| last % BLOCK + 1) else {
+        let Some(used_bytes) = self.bytes.len().checked_sub(1).map(|last| last % BLOCK + 1) else {
             return false;
         };
-        let shared = common_prefix_len(&self.last, name);
-        let rest = name.len() - shared;
-        used + varint_len(shared) + varint_len(rest) + rest <= BLOCK
+        let prefix_len = common_prefix_len(&self.last_name, name);
+        let suffix_len = name.len() - prefix_len;
+        used_bytes + varint_len(prefix_len) + varint_len(suffix_len) + suffix_len <= BLOCK
     }
 
     /// Appends the entry `name`, which must sort after the previous entry. Starts a new block if the current block is full.
     pub(super) fn push(&mut self, name: &[u8]) {
-        let shared = if self.has_room_for(name) {
-            common_prefix_len(&self.last, name)
+        let prefix_len = if self.has_room_for(name) {
+            common_prefix_len(&self.last_name, name)
         } else {
             self.end_block();
             self.bytes.resize(self.bytes.len() + HEAD_BYTES, 0);
             0
         };
-        put_varint(&mut self.bytes, shared);
-        put_varint(&mut self.bytes, name.len() - shared);
-        self.bytes.extend_from_slice(&name[shared..]);
-        self.last.truncate(shared);
-        self.last.extend_from_slice(&name[shared..]);
+        put_varint(&mut self.bytes, prefix_len);
+        put_varint(&mut self.bytes, name.len() - prefix_len);
+        self.bytes.extend_from_slice(&name[prefix_len..]);
+        self.last_name.truncate(prefix_len);
+        self.last_name.extend_from_slice(&name[prefix_len..]);
     }
 
     /// Records how much of the block is used, and fills the rest with zeros.
@@ -79,9 +79,9 @@ impl NameBlocks {
         let Some(start) = self.bytes.len().checked_sub(1).map(|last| last / BLOCK * BLOCK) else {
             return;
         };
-        let used = u16::try_from(self.bytes.len() - start).unwrap_or(u16::MAX);
+        let used_bytes = u16::try_from(self.bytes.len() - start).unwrap_or(u16::MAX);
         self.bytes[start + USED_LEN_OFFSET..start + USED_LEN_OFFSET + 2]
-            .copy_from_slice(&used.to_le_bytes());
+            .copy_from_slice(&used_bytes.to_le_bytes());
         self.bytes.resize(start + BLOCK, 0);
     }
 
@@ -92,14 +92,14 @@ impl NameBlocks {
         self.end_block();
         tables.end_block();
         self.bytes.extend_from_slice(&tables.bytes);
-        for (number, block) in self.bytes.chunks_exact_mut(BLOCK).enumerate() {
-            let used = [block[USED_LEN_OFFSET], block[USED_LEN_OFFSET + 1]];
-            let mut head = FieldWriter::new(&mut block[SUM_BYTES..HEAD_BYTES]);
-            head.u64(block_address(blob, number));
-            head.put(&used);
-            head.put(&counts);
-            let sum = crc32c(&block[SUM_BYTES..]);
-            block[..SUM_BYTES].copy_from_slice(&sum.to_le_bytes());
+        for (index, block) in self.bytes.chunks_exact_mut(BLOCK).enumerate() {
+            let used_len = [block[USED_LEN_OFFSET], block[USED_LEN_OFFSET + 1]];
+            let mut header = FieldWriter::new(&mut block[SUM_BYTES..HEAD_BYTES]);
+            header.u64(block_address(blob, index));
+            header.put(&used_len);
+            header.put(&counts);
+            let checksum = crc32c(&block[SUM_BYTES..]);
+            block[..SUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
         }
         &self.bytes
     }
@@ -107,7 +107,7 @@ impl NameBlocks {
     /// Removes all entries, but keeps the allocated memory.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
-        self.last.clear();
+        self.last_name.clear();
     }
 }
 
@@ -118,45 +118,45 @@ pub(super) struct BlockCounts {
     pub(super) tables: usize,
 }
 
-/// Verifies a block's checksum, and that its stored address equals `place`. Returns the block counts from its header and a reader for its
+/// Verifies a block's checksum, and that its stored address equals `address`. Returns the block counts from its header and a reader for its
 /// entries.
-pub(super) fn open(block: &[u8], place: u64) -> io::Result<(BlockCounts, NameReader)> {
-    let (counts, used) = parse_head(block, place).map_err(damaged)?;
-    Ok((counts, NameReader { at: HEAD_BYTES, end: used }))
+pub(super) fn open(block: &[u8], address: u64) -> io::Result<(BlockCounts, NameReader)> {
+    let (counts, used_bytes) = parse_head(block, address).map_err(damaged)?;
+    Ok((counts, NameReader { offset: HEAD_BYTES, end: used_bytes }))
 }
 
-fn parse_head(block: &[u8], place: u64) -> Result<(BlockCounts, usize), FormatError> {
-    let mut head = FieldReader::new(block, ERROR_SUBJECT);
-    let sum = head.u32()?;
-    if crc32c(&block[SUM_BYTES..]) != sum {
+fn parse_head(block: &[u8], address: u64) -> Result<(BlockCounts, usize), FormatError> {
+    let mut header = FieldReader::new(block, ERROR_SUBJECT);
+    let checksum = header.u32()?;
+    if crc32c(&block[SUM_BYTES..]) != checksum {
         return Err(FormatError::Checksum { what: ERROR_SUBJECT });
     }
-    let found = head.u64()?;
-    if found != place {
+    let stored_address = header.u64()?;
+    if stored_address != address {
         let reason = "is that of another block";
         return Err(FormatError::Field {
             what: "the place of a block of keys",
-            value: found,
+            value: stored_address,
             reason,
         });
     }
-    let used = usize::from(head.u16()?);
-    let counts = BlockCounts { data: usize::from(head.u8()?), tables: usize::from(head.u8()?) };
-    if used > block.len() || used < HEAD_BYTES || counts.data == 0 {
+    let used_bytes = usize::from(header.u16()?);
+    let counts = BlockCounts { data: usize::from(header.u8()?), tables: usize::from(header.u8()?) };
+    if used_bytes > block.len() || used_bytes < HEAD_BYTES || counts.data == 0 {
         let reason = "contradicts the block's size";
         return Err(FormatError::Field {
             what: "the length of a block of keys",
-            value: used as u64,
+            value: used_bytes as u64,
             reason,
         });
     }
-    Ok((counts, used))
+    Ok((counts, used_bytes))
 }
 
 /// Decodes the prefix-compressed entries of one key index block.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct NameReader {
-    at: usize,
+    offset: usize,
     end: usize,
 }
 
@@ -164,23 +164,24 @@ impl NameReader {
     /// Decodes the block's next entry into `name`, or returns `false` at the end. `name` must hold the previous entry, because entries are
     /// prefix-compressed.
     pub(super) fn next(&mut self, block: &[u8], name: &mut Vec<u8>) -> io::Result<bool> {
-        if self.at >= self.end {
+        if self.offset >= self.end {
             return Ok(false);
         }
         // A block's first entry has no shared prefix, so the initial content of `name` does not matter.
-        let mut rest = &block[self.at..self.end];
-        let shared = take_varint(&mut rest)?;
-        let further = take_varint(&mut rest)?;
-        let further = rest.get(..further).filter(|_| shared <= name.len()).ok_or_else(malformed)?;
-        name.truncate(shared);
-        name.extend_from_slice(further);
-        self.at = self.end - rest.len() + further.len();
+        let mut rest = &block[self.offset..self.end];
+        let prefix_len = take_varint(&mut rest)?;
+        let suffix = take_varint(&mut rest)?;
+        let suffix =
+            rest.get(..suffix).filter(|_| prefix_len <= name.len()).ok_or_else(malformed)?;
+        name.truncate(prefix_len);
+        name.extend_from_slice(suffix);
+        self.offset = self.end - rest.len() + suffix.len();
         Ok(true)
     }
 }
 
-fn common_prefix_len(before: &[u8], name: &[u8]) -> usize {
-    before.iter().zip(name).take_while(|(a, b)| a == b).count()
+fn common_prefix_len(previous: &[u8], name: &[u8]) -> usize {
+    previous.iter().zip(name).take_while(|(a, b)| a == b).count()
 }
 
 fn varint_len(value: usize) -> usize {

@@ -13,10 +13,10 @@ impl KeyIndex {
             if state.is_stopped {
                 return None;
             }
-            if let Some(since) = state.missing.filter(|_| state.is_loaded) {
+            if let Some(since) = state.missing_since.filter(|_| state.is_loaded) {
                 return Some(NameCollection::new(self, since, state.losses));
             }
-            self.changed.wait(&mut state);
+            self.state_changed.wait(&mut state);
         }
     }
 }
@@ -25,14 +25,14 @@ impl KeyIndex {
 /// waiting to be written to disk.
 #[derive(Debug)]
 pub(crate) struct NameCollection<'a> {
-    keys: &'a KeyIndex,
+    key_index: &'a KeyIndex,
     since: MissingSince,
-    losses: u64,
+    losses_at_start: u64,
 }
 
 impl<'a> NameCollection<'a> {
-    fn new(keys: &'a KeyIndex, since: MissingSince, losses: u64) -> Self {
-        Self { keys, since, losses }
+    fn new(key_index: &'a KeyIndex, since: MissingSince, losses_at_start: u64) -> Self {
+        Self { key_index, since, losses_at_start }
     }
 
     /// The sequence number of the first object that may be missing from the key index.
@@ -51,7 +51,7 @@ impl<'a> NameCollection<'a> {
     ) -> bool {
         let mut state = self.wait_for_room();
         if !state.is_stopped {
-            self.keys.add_names(&mut state, key, tags, hash, self.since);
+            self.key_index.add_names(&mut state, key, tags, hash, self.since);
         }
         !state.is_stopped
     }
@@ -60,26 +60,26 @@ impl<'a> NameCollection<'a> {
     /// that another pass is needed.
     pub(crate) fn finish(self) -> bool {
         let mut state = self.wait_for_room();
-        if state.losses != self.losses || state.is_stopped {
+        if state.losses != self.losses_at_start || state.is_stopped {
             return false;
         }
-        state.missing = None;
-        state.is_unlisted = true;
-        state.is_pending = true;
+        state.missing_since = None;
+        state.is_manifest_dirty = true;
+        state.has_work = true;
         // Queue the memtable for writing. The on-disk manifest marks the index as incomplete until these entries are written.
-        if !state.newest.is_empty() {
+        if !state.memtable.is_empty() {
             state.rotate_memtable();
         }
         drop(state);
-        self.keys.count_change();
-        self.keys.changed.notify_all();
+        self.key_index.count_change();
+        self.key_index.state_changed.notify_all();
         true
     }
 
     fn wait_for_room(&self) -> MutexGuard<'_, KeyIndexState> {
-        let mut state = self.keys.state.lock();
-        while !state.full.is_empty() && !state.is_stopped {
-            self.keys.changed.wait(&mut state);
+        let mut state = self.key_index.state.lock();
+        while !state.full_memtables.is_empty() && !state.is_stopped {
+            self.key_index.state_changed.wait(&mut state);
         }
         state
     }

@@ -14,15 +14,15 @@ const MAX_READ_BLOCKS: usize = 16;
 pub(super) struct RunCursor<'a> {
     blobs: &'a dyn BlobStore,
     run: Arc<SortedRun>,
-    part: usize,
+    part_index: usize,
     /// The data block after the current one.
     next_block: usize,
     buffer: Vec<u8>,
     /// The numbers of the blocks in `buffer`, relative to the current part of the run.
-    read: Range<usize>,
+    buffered_blocks: Range<usize>,
     /// The byte offset of the current block in `buffer`.
-    start: usize,
-    names: NameReader,
+    block_offset: usize,
+    name_reader: NameReader,
     name: Vec<u8>,
     at_end: bool,
 }
@@ -38,12 +38,12 @@ impl<'a> RunCursor<'a> {
         let mut cursor = Self {
             blobs,
             run,
-            part,
+            part_index: part,
             next_block,
             buffer: Vec::new(),
-            read: 0..0,
-            start: 0,
-            names: NameReader::default(),
+            buffered_blocks: 0..0,
+            block_offset: 0,
+            name_reader: NameReader::default(),
             name: Vec::new(),
             at_end: false,
         };
@@ -66,8 +66,8 @@ impl<'a> RunCursor<'a> {
 
     pub(super) fn advance(&mut self) -> io::Result<()> {
         while !self.at_end {
-            let block = self.buffer.get(self.start..).unwrap_or_default();
-            if self.names.next(block, &mut self.name)? {
+            let block = self.buffer.get(self.block_offset..).unwrap_or_default();
+            if self.name_reader.next(block, &mut self.name)? {
                 return Ok(());
             }
             self.enter_next_block()?;
@@ -76,32 +76,37 @@ impl<'a> RunCursor<'a> {
     }
 
     fn enter_next_block(&mut self) -> io::Result<()> {
-        let Some(mut part) = self.run.parts.get(self.part) else {
+        let Some(mut part) = self.run.parts.get(self.part_index) else {
             self.at_end = true;
             return Ok(());
         };
         if self.next_block >= part.counts.data {
-            self.part += 1;
+            self.part_index += 1;
             self.next_block = 0;
-            self.read = 0..0;
-            let Some(next) = self.run.parts.get(self.part) else {
+            self.buffered_blocks = 0..0;
+            let Some(next) = self.run.parts.get(self.part_index) else {
                 self.at_end = true;
                 return Ok(());
             };
             part = next;
         }
-        let blob = blob_of(self.run.number, self.part);
-        if !self.read.contains(&self.next_block) {
+        let blob = blob_of(self.run.id, self.part_index);
+        if !self.buffered_blocks.contains(&self.next_block) {
             // Double the read size each time, so that a short listing reads little while a merge gets large sequential reads.
             let blocks = (self.buffer.len() / BLOCK * 2).clamp(1, MAX_READ_BLOCKS);
             let end = part.counts.data.min(self.next_block + blocks);
-            self.read = self.next_block..end;
-            self.buffer.resize(self.read.len() * BLOCK, 0);
-            self.run.recent.read(self.blobs, blob, self.next_block * BLOCK, &mut self.buffer)?;
+            self.buffered_blocks = self.next_block..end;
+            self.buffer.resize(self.buffered_blocks.len() * BLOCK, 0);
+            self.run.recent_reads.read(
+                self.blobs,
+                blob,
+                self.next_block * BLOCK,
+                &mut self.buffer,
+            )?;
         }
-        self.start = (self.next_block - self.read.start) * BLOCK;
-        let block = &self.buffer[self.start..self.start + BLOCK];
-        (_, self.names) = block::open(block, block_address(blob, self.next_block))?;
+        self.block_offset = (self.next_block - self.buffered_blocks.start) * BLOCK;
+        let block = &self.buffer[self.block_offset..self.block_offset + BLOCK];
+        (_, self.name_reader) = block::open(block, block_address(blob, self.next_block))?;
         self.next_block += 1;
         Ok(())
     }

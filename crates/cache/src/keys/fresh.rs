@@ -50,12 +50,12 @@ impl FreshNames {
     /// its size in bytes.
     pub(super) fn add(
         &self,
-        added: impl Iterator<Item = Box<[u8]>>,
+        new_names: impl Iterator<Item = Box<[u8]>>,
         since: MissingSince,
     ) -> (usize, usize) {
         let mut names = self.names.lock();
         names.since = names.since.min(since);
-        for name in added {
+        for name in new_names {
             let bytes = name.len() + NAME_OVERHEAD_BYTES;
             if names.set.insert(name) {
                 names.bytes += bytes;
@@ -79,30 +79,30 @@ impl FreshNames {
 /// after the current batch.
 #[derive(Debug)]
 pub(super) struct FreshCursor {
-    fresh: Arc<FreshNames>,
+    memtable: Arc<FreshNames>,
     /// The rest of the current batch of entries, starting with the entry under the cursor.
-    names: VecDeque<Box<[u8]>>,
+    batch: VecDeque<Box<[u8]>>,
     /// The number of entries requested for the last batch. Each batch is four times larger, up to a limit.
-    copied: usize,
+    batch_size: usize,
 }
 
 impl FreshCursor {
     /// Creates a cursor positioned at the first entry `>= from`.
-    pub(super) fn new(fresh: Arc<FreshNames>, from: &[u8]) -> Self {
-        let names = fresh.copy(Bound::Included(from), FIRST_BATCH_NAMES);
-        Self { fresh, names, copied: FIRST_BATCH_NAMES }
+    pub(super) fn new(memtable: Arc<FreshNames>, from: &[u8]) -> Self {
+        let batch = memtable.copy(Bound::Included(from), FIRST_BATCH_NAMES);
+        Self { memtable, batch, batch_size: FIRST_BATCH_NAMES }
     }
 
     /// The entry under the cursor, or `None` after the last entry.
     pub(super) fn name(&self) -> Option<&[u8]> {
-        self.names.front().map(|name| &**name)
+        self.batch.front().map(|name| &**name)
     }
 
     pub(super) fn advance(&mut self) {
-        let Some(current) = self.names.pop_front() else { return };
-        if self.names.is_empty() {
-            self.copied = MAX_BATCH_NAMES.min(4 * self.copied);
-            self.names = self.fresh.copy(Bound::Excluded(&*current), self.copied);
+        let Some(current) = self.batch.pop_front() else { return };
+        if self.batch.is_empty() {
+            self.batch_size = MAX_BATCH_NAMES.min(4 * self.batch_size);
+            self.batch = self.memtable.copy(Bound::Excluded(&*current), self.batch_size);
         }
     }
 }

@@ -22,32 +22,34 @@ const MIN_STORED_COUNT: u64 = 1 << 62;
 #[derive(Debug)]
 pub(crate) struct KeyIndex {
     pub(super) state: Mutex<KeyIndexState>,
-    pub(super) changed: Condvar,
+    pub(super) state_changed: Condvar,
     pub(super) stored_at_start: u64,
     /// The number of entries at which the memtable is full, and is queued to be written to disk.
     max_fresh_names: usize,
-    changes: AtomicU64,
+    change_count: AtomicU64,
 }
 
 impl KeyIndex {
-    /// Creates an empty key index. `stored` is the stored-object counter ([`Self::stored`]) at the last shutdown, or `None` after a crash.
+    /// Creates an empty key index. `stored_count` is the stored-object counter ([`Self::stored`]) at the last shutdown, or `None` after a crash.
     ///
     /// The on-disk key index counts as complete only if it was saved with the same counter value. After a crash the counter restarts at a
     /// random value, so that the values differ and the index is rebuilt.
-    pub(crate) fn new(stored: Option<u64>) -> Self {
+    pub(crate) fn new(stored_count: Option<u64>) -> Self {
         let random = || MIN_STORED_COUNT + RandomState::new().hash_one(()) % MIN_STORED_COUNT;
-        let stored = stored.filter(|stored| *stored >= MIN_STORED_COUNT).unwrap_or_else(random);
-        Self::with_max_fresh_names(plan::MAX_FRESH_NAMES, stored)
+        let stored_count = stored_count
+            .filter(|stored_count| *stored_count >= MIN_STORED_COUNT)
+            .unwrap_or_else(random);
+        Self::with_max_fresh_names(plan::MAX_FRESH_NAMES, stored_count)
     }
 
-    pub(super) fn with_max_fresh_names(max_fresh_names: usize, stored: u64) -> Self {
-        let state = Mutex::new(KeyIndexState::new(stored));
+    pub(super) fn with_max_fresh_names(max_fresh_names: usize, stored_count: u64) -> Self {
+        let state = Mutex::new(KeyIndexState::new(stored_count));
         Self {
             state,
-            changed: Condvar::new(),
-            stored_at_start: stored,
+            state_changed: Condvar::new(),
+            stored_at_start: stored_count,
             max_fresh_names,
-            changes: AtomicU64::new(0),
+            change_count: AtomicU64::new(0),
         }
     }
 
@@ -58,19 +60,19 @@ impl KeyIndex {
             return;
         }
         let mut state = self.state.lock();
-        let since = MissingSince::Stored(state.stored);
-        state.stored += 1;
+        let since = MissingSince::Stored(state.stored_count);
+        state.stored_count += 1;
         self.add_names(&mut state, key, tags, hash, since);
         self.count_change();
     }
 
     /// A counter that rises whenever the result of a scan changes, or scans become possible or impossible.
     pub(crate) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Acquire)
+        self.change_count.load(Ordering::Acquire)
     }
 
     pub(super) fn count_change(&self) {
-        self.changes.fetch_add(1, Ordering::Release);
+        self.change_count.fetch_add(1, Ordering::Release);
     }
 
     pub(super) fn add_names<'t>(
@@ -86,22 +88,22 @@ impl KeyIndex {
         }
         let tags =
             tags.filter_map(|tag| name::encode_tag_entry(tag, hash)).map(Vec::into_boxed_slice);
-        let (names, bytes) = state.newest.add(tags.chain([key.as_bytes().into()]), since);
-        if names >= self.max_fresh_names || bytes >= MAX_FRESH_BYTES {
+        let (name_count, bytes) = state.memtable.add(tags.chain([key.as_bytes().into()]), since);
+        if name_count >= self.max_fresh_names || bytes >= MAX_FRESH_BYTES {
             state.rotate_memtable();
-            self.changed.notify_all();
+            self.state_changed.notify_all();
         }
     }
 
     /// A counter that increases with each stored object. It continues across clean restarts, and starts at a random value otherwise.
     pub(crate) fn stored(&self) -> u64 {
-        self.state.lock().stored
+        self.state.lock().stored_count
     }
 
     /// Asks the worker thread to flush the in-memory entries to disk, unless a flush is already pending. Called by checkpoints.
     pub(crate) fn request_flush(&self) {
         self.update_and_notify(|state| {
-            if !state.newest.is_empty() && state.full.is_empty() {
+            if !state.memtable.is_empty() && state.full_memtables.is_empty() {
                 state.rotate_memtable();
             }
         });
@@ -112,9 +114,9 @@ impl KeyIndex {
     pub(crate) fn forget_all(&self) {
         loop {
             let mut state = self.state.lock();
-            if state.full.is_empty() && state.merging.is_none() {
+            if state.full_memtables.is_empty() && state.merge_output.is_none() {
                 state.runs.clear();
-                state.newest = super::fresh::FreshNames::new(MissingSince::Ever);
+                state.memtable = super::fresh::FreshNames::new(MissingSince::Ever);
                 return;
             }
         }
@@ -134,21 +136,21 @@ impl KeyIndex {
         self.update_and_notify(|state| state.is_stopped = true);
     }
 
-    /// Waits for work, with `at_most` as the optional timeout. Returns `false` on shutdown.
-    pub(super) fn wait_for_work(&self, at_most: Option<Duration>) -> bool {
+    /// Waits for work, with `timeout` as the optional timeout. Returns `false` on shutdown.
+    pub(super) fn wait_for_work(&self, timeout: Option<Duration>) -> bool {
         let mut state = self.state.lock();
-        while !state.is_pending && !state.is_stopped {
-            match at_most {
-                None => self.changed.wait(&mut state),
-                Some(length) if length.is_zero() => break,
-                Some(length) => {
-                    if self.changed.wait_for(&mut state, length).timed_out() {
+        while !state.has_work && !state.is_stopped {
+            match timeout {
+                None => self.state_changed.wait(&mut state),
+                Some(duration) if duration.is_zero() => break,
+                Some(duration) => {
+                    if self.state_changed.wait_for(&mut state, duration).timed_out() {
                         break;
                     }
                 }
             }
         }
-        state.is_pending = false;
+        state.has_work = false;
         !state.is_stopped
     }
 
@@ -156,7 +158,7 @@ impl KeyIndex {
     pub(super) fn update_and_notify<T>(&self, change: impl FnOnce(&mut KeyIndexState) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.count_change();
-        self.changed.notify_all();
+        self.state_changed.notify_all();
         result
     }
 
@@ -164,8 +166,8 @@ impl KeyIndex {
     pub(super) fn retire_unreadable(&self, unreadable: UnreadableRun) -> io::Error {
         let UnreadableRun { run, error } = unreadable;
         self.update_and_notify(|state| {
-            if state.retire(run.number) {
-                tracing::warn!(%error, run = run.number, "a run of keys cannot be read; the keys are collected again");
+            if state.retire(run.id) {
+                tracing::warn!(%error, run = run.id, "a run of keys cannot be read; the keys are collected again");
                 state.mark_incomplete(MissingSince::Ever);
             }
         });

@@ -26,8 +26,8 @@ const _: () =
 /// The manifest entry for one sorted run (an on-disk table of the key index).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ListedRun {
-    pub(super) number: u32,
-    pub(super) parts: u32,
+    pub(super) id: u32,
+    pub(super) part_count: u32,
     pub(super) size: RunSize,
 }
 
@@ -35,12 +35,12 @@ pub(super) struct ListedRun {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RunList {
     /// The sequence number of the first object whose key may be missing from the on-disk key index.
-    pub(super) since: MissingSince,
+    pub(super) missing_since: MissingSince,
     /// The ID for the next sorted run. All runs in this list have lower IDs.
-    pub(super) next_run: u32,
+    pub(super) next_run_id: u32,
     pub(super) runs: Vec<ListedRun>,
     /// The obsolete sorted runs that have yet to be deleted, as `(run ID, number of blobs)`.
-    pub(super) retired: Vec<(u32, u32)>,
+    pub(super) retired_runs: Vec<(u32, u32)>,
 }
 
 impl RunList {
@@ -68,26 +68,26 @@ impl RunList {
     }
 
     fn encode(&self) -> [u8; BLOCK_BYTES] {
-        let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
+        let to_u32 = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         let mut block = [0; BLOCK_BYTES];
         let mut w = FieldWriter::new(&mut block);
         w.put(&MAGIC);
-        w.u64(match self.since {
+        w.u64(match self.missing_since {
             MissingSince::Ever => 0,
             MissingSince::Stored(objects) => objects.saturating_add(1),
         });
-        w.u32(self.next_run);
-        w.u32(count(self.runs.len()));
-        w.u32(count(self.retired.len()));
+        w.u32(self.next_run_id);
+        w.u32(to_u32(self.runs.len()));
+        w.u32(to_u32(self.retired_runs.len()));
         for run in &self.runs {
-            w.u32(run.number);
-            w.u32(run.parts);
+            w.u32(run.id);
+            w.u32(run.part_count);
             w.u64(run.size.keys);
             w.u64(run.size.tags);
         }
-        for (number, parts) in &self.retired {
-            w.u32(*number);
-            w.u32(*parts);
+        for (id, part_count) in &self.retired_runs {
+            w.u32(*id);
+            w.u32(*part_count);
         }
         seal(&mut block);
         block
@@ -95,18 +95,24 @@ impl RunList {
 
     fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
         let mut r = unseal(block, MAGIC, "the list of key runs")?;
-        let since = r.u64()?.checked_sub(1).map_or(MissingSince::Ever, MissingSince::Stored);
-        let next_run = r.u32()?;
+        let missing_since =
+            r.u64()?.checked_sub(1).map_or(MissingSince::Ever, MissingSince::Stored);
+        let next_run_id = r.u32()?;
         let runs = r.u32()?;
         let retired = r.u32()?;
         let runs = (0..runs).map(|_| {
-            let number = r.u32()?;
-            let parts = r.u32()?;
-            Ok(ListedRun { number, parts, size: RunSize { keys: r.u64()?, tags: r.u64()? } })
+            let id = r.u32()?;
+            let part_count = r.u32()?;
+            Ok(ListedRun { id, part_count, size: RunSize { keys: r.u64()?, tags: r.u64()? } })
         });
         let runs = runs.collect::<Result<_, FormatError>>()?;
         let retired = (0..retired).map(|_| Ok((r.u32()?, r.u32()?)));
-        Ok(Self { since, next_run, runs, retired: retired.collect::<Result<_, FormatError>>()? })
+        Ok(Self {
+            missing_since,
+            next_run_id,
+            runs,
+            retired_runs: retired.collect::<Result<_, FormatError>>()?,
+        })
     }
 }
 
@@ -118,10 +124,17 @@ mod tests {
 
     fn full() -> RunList {
         let size = RunSize { keys: 5, tags: u64::MAX };
-        let runs =
-            (0..).take(MAX_RUNS).map(|number| ListedRun { number, parts: 3, size }).collect();
+        let runs = (0..)
+            .take(MAX_RUNS)
+            .map(|number| ListedRun { id: number, part_count: 3, size })
+            .collect();
         let retired = (0..).take(MAX_RETIRED).map(|number| (number, 7)).collect();
-        RunList { since: MissingSince::Stored(0), next_run: 9, runs, retired }
+        RunList {
+            missing_since: MissingSince::Stored(0),
+            next_run_id: 9,
+            runs,
+            retired_runs: retired,
+        }
     }
 
     #[test]
@@ -130,7 +143,7 @@ mod tests {
         checks::every_flipped_bit_is_noticed(&full().encode(), |block| {
             RunList::decode(block).is_ok()
         });
-        let ever = RunList { since: MissingSince::Ever, ..full() };
+        let ever = RunList { missing_since: MissingSince::Ever, ..full() };
         assert_eq!(RunList::decode(&ever.encode()), Ok(ever));
     }
 

@@ -46,21 +46,22 @@ pub(super) struct MergeCursor<'a> {
 }
 
 impl<'a> MergeCursor<'a> {
-    /// Creates a cursor over the on-disk `runs` and the memtables `fresh`, positioned at the first entry `>= from`.
+    /// Creates a cursor over the on-disk `runs` and the memtables `memtables`, positioned at the first entry `>= from`.
     pub(super) fn new(
         blobs: &'a dyn BlobStore,
         runs: &[Arc<SortedRun>],
-        fresh: Vec<Arc<FreshNames>>,
+        memtables: Vec<Arc<FreshNames>>,
         from: &[u8],
     ) -> Result<Self, UnreadableRun> {
-        let mut sources = Vec::with_capacity(runs.len() + fresh.len());
+        let mut sources = Vec::with_capacity(runs.len() + memtables.len());
         for run in runs {
             let cursor = RunCursor::new(blobs, run.clone(), from)
                 .map_err(|error| UnreadableRun { run: run.clone(), error })?;
             sources.push(Source::Run(cursor));
         }
-        let fresh = fresh.into_iter().map(|fresh| Source::Fresh(FreshCursor::new(fresh, from)));
-        sources.extend(fresh);
+        let memtables =
+            memtables.into_iter().map(|memtables| Source::Fresh(FreshCursor::new(memtables, from)));
+        sources.extend(memtables);
         sources.retain(|source| source.name().is_some());
         Ok(Self { sources })
     }
@@ -68,11 +69,11 @@ impl<'a> MergeCursor<'a> {
     /// Copies the next key index entry into `name`. Returns `false` if no entries are left.
     pub(super) fn next(&mut self, name: &mut Vec<u8>) -> Result<bool, UnreadableRun> {
         // Use a linear search for the smallest entry. With about ten sources, this is as fast as keeping them sorted.
-        let Some(least) = self.sources.iter().filter_map(Source::name).min() else {
+        let Some(smallest) = self.sources.iter().filter_map(Source::name).min() else {
             return Ok(false);
         };
         name.clear();
-        name.extend_from_slice(least);
+        name.extend_from_slice(smallest);
         for source in &mut self.sources {
             if source.name() == Some(name.as_slice()) {
                 source.advance()?;

@@ -15,34 +15,40 @@ const MAX_NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 /// Chooses the sorted runs to merge next, as indices into `sizes`. Returns `None` if no merge is due.
 ///
 /// If most keys are obsolete, all runs are merged. If such a full merge removed less than a quarter of the entries, pass the number of
-/// remaining entries as `fruitless`. Otherwise pass 0. To avoid repeating useless work, the next full merge waits until the index exceeds
+/// remaining entries as `futile_merge_names`. Otherwise pass 0. To avoid repeating useless work, the next full merge waits until the index exceeds
 /// `1.5 * fruitless` entries.
-pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Option<Vec<usize>> {
+pub(super) fn next_merge(
+    sizes: &[RunSize],
+    object_count: u64,
+    futile_merge_names: u64,
+) -> Option<Vec<usize>> {
     let (keys, names) =
         sizes.iter().fold((0, 0), |(keys, names), size| (keys + size.keys, names + size.names()));
     // Merge all runs once at least half of the keys are deleted or duplicates. At that threshold, full merges write each key only about
     // twice.
-    if keys > 2 * objects + TOLERATED_STALE_NAMES && names > fruitless + fruitless / 2 {
+    if keys > 2 * object_count + TOLERATED_STALE_NAMES
+        && names > futile_merge_names + futile_merge_names / 2
+    {
         return Some((0..sizes.len()).collect());
     }
-    let classes = sizes.iter().map(|size| size_tier(*size));
-    (0..=classes.max()?).find_map(|wanted| {
-        let similar = (0..sizes.len()).filter(|run| size_tier(sizes[*run]) == wanted);
-        let similar: Vec<_> = similar.take(MERGE_FAN_IN).collect();
-        (similar.len() == MERGE_FAN_IN).then_some(similar)
+    let tiers = sizes.iter().map(|size| size_tier(*size));
+    (0..=tiers.max()?).find_map(|tier| {
+        let tier_runs = (0..sizes.len()).filter(|run| size_tier(sizes[*run]) == tier);
+        let tier_runs: Vec<_> = tier_runs.take(MERGE_FAN_IN).collect();
+        (tier_runs.len() == MERGE_FAN_IN).then_some(tier_runs)
     })
 }
 
 /// Returns the size tier of a sorted run. Each tier holds runs eight times larger than the tier below.
 fn size_tier(size: RunSize) -> u32 {
-    let smallest = MAX_FRESH_NAMES as u64 / 2;
-    (size.names() / smallest).checked_ilog(MERGE_FAN_IN as u64).map_or(0, |class| class + 1)
+    let base_size = MAX_FRESH_NAMES as u64 / 2;
+    (size.names() / base_size).checked_ilog(MERGE_FAN_IN as u64).map_or(0, |tier| tier + 1)
 }
 
-/// Whether most tag entries in a merged run must be obsolete, judging by the run's size and the number of `objects`. Replacing an object
+/// Whether most tag entries in a merged run must be obsolete, judging by the run's size and the number of `object_count`. Replacing an object
 /// leaves its old tag entries behind. A merge cannot detect them, because only the object's header lists its current tags.
-pub(super) fn has_stale_tags(size: RunSize, objects: u64) -> bool {
-    size.names() > 2 * MAX_NAMES_PER_OBJECT * objects + TOLERATED_STALE_NAMES
+pub(super) fn has_stale_tags(size: RunSize, object_count: u64) -> bool {
+    size.names() > 2 * MAX_NAMES_PER_OBJECT * object_count + TOLERATED_STALE_NAMES
 }
 
 #[cfg(test)]

@@ -51,10 +51,10 @@ impl RecentReads {
     /// Returns the cached bytes for exactly this range of `blob`, and marks them as most recently used.
     fn find(&self, blob: u64, offset: usize, len: usize) -> Option<Arc<[u8]>> {
         let mut reads = self.0.lock();
-        let is_wanted =
+        let is_match =
             |read: &Read| read.blob == blob && read.offset == offset && read.bytes.len() == len;
-        let place = reads.iter().position(is_wanted)?;
-        let read = reads.remove(place)?;
+        let index = reads.iter().position(is_match)?;
+        let read = reads.remove(index)?;
         let bytes = read.bytes.clone();
         reads.push_front(read);
         Some(bytes)

@@ -39,62 +39,63 @@ impl RunSize {
 #[derive(Debug)]
 pub(super) struct SortedRun {
     /// The run's unique ID, starting at 1.
-    pub(super) number: u32,
+    pub(super) id: u32,
     pub(super) parts: Vec<RunPart>,
     pub(super) size: RunSize,
-    pub(super) recent: RecentReads,
+    pub(super) recent_reads: RecentReads,
 }
 
 /// The in-memory summary of one part (a blob of at most 1 MiB) of a sorted run.
 #[derive(Debug)]
 pub(super) struct RunPart {
-    pub(super) first: Box<[u8]>,
+    pub(super) first_name: Box<[u8]>,
     pub(super) counts: BlockCounts,
 }
 
 impl SortedRun {
-    /// Opens a stored run by reading the first block of each of its `parts` blobs. Fails if such a block is missing or corrupt.
+    /// Opens a stored run by reading the first block of each of its `part_count` blobs. Fails if such a block is missing or corrupt.
     pub(super) fn open(
         blobs: &dyn BlobStore,
-        number: u32,
-        parts: u32,
+        id: u32,
+        part_count: u32,
         size: RunSize,
     ) -> io::Result<Self> {
         let mut bytes = vec![0; BLOCK];
-        let mut found = Vec::new();
-        for part in 0..parts as usize {
-            let blob = blob_of(number, part);
+        let mut run_parts = Vec::new();
+        for part in 0..part_count as usize {
+            let blob = blob_of(id, part);
             blobs.read(blob, 0, &mut bytes)?;
             let (counts, mut names) = block::open(&bytes, block_address(blob, 0))?;
-            let mut first = Vec::new();
-            names.next(&bytes, &mut first)?;
-            found.push(RunPart { first: first.into(), counts });
+            let mut first_name = Vec::new();
+            names.next(&bytes, &mut first_name)?;
+            run_parts.push(RunPart { first_name: first_name.into(), counts });
         }
-        Ok(Self { number, parts: found, size, recent: RecentReads::default() })
+        Ok(Self { id, parts: run_parts, size, recent_reads: RecentReads::default() })
     }
 
     /// Finds the block at which a scan for `from` should start. The first entry `>= from` is in that block or the next. A run is stored in
     /// parts of up to 1 MiB, so the result is `(part index, block index within the part)`.
     pub(super) fn search(&self, blobs: &dyn BlobStore, from: &[u8]) -> io::Result<(usize, usize)> {
-        let number = self.parts.partition_point(|part| *part.first <= *from).saturating_sub(1);
-        let Some(part) = self.parts.get(number) else { return Ok((0, 0)) };
+        let part_index =
+            self.parts.partition_point(|part| *part.first_name <= *from).saturating_sub(1);
+        let Some(part) = self.parts.get(part_index) else { return Ok((0, 0)) };
         let mut data_block = 0;
         let mut name = Vec::new();
         let mut bytes = vec![0; part.counts.tables * BLOCK];
-        let blob = blob_of(self.number, number);
+        let blob = blob_of(self.id, part_index);
         if !bytes.is_empty() {
-            self.recent.read(blobs, blob, part.counts.data * BLOCK, &mut bytes)?;
+            self.recent_reads.read(blobs, blob, part.counts.data * BLOCK, &mut bytes)?;
         }
         for (table, bytes) in bytes.chunks_exact(BLOCK).enumerate() {
             let (_, mut names) = block::open(bytes, block_address(blob, part.counts.data + table))?;
             while names.next(bytes, &mut name)? {
                 if name.as_slice() > from {
-                    return Ok((number, data_block));
+                    return Ok((part_index, data_block));
                 }
                 data_block += 1;
             }
         }
-        Ok((number, data_block))
+        Ok((part_index, data_block))
     }
 }
 
@@ -102,20 +103,25 @@ impl SortedRun {
 #[derive(Debug)]
 pub(super) struct RunWriter {
     run: SortedRun,
-    first: Vec<u8>,
+    first_name: Vec<u8>,
     data: NameBlocks,
     table: NameBlocks,
 }
 
 impl RunWriter {
-    pub(super) fn new(number: u32) -> Self {
+    pub(super) fn new(id: u32) -> Self {
         let run = SortedRun {
-            number,
+            id,
             parts: Vec::new(),
             size: RunSize::default(),
-            recent: RecentReads::default(),
+            recent_reads: RecentReads::default(),
         };
-        Self { run, first: Vec::new(), data: NameBlocks::default(), table: NameBlocks::default() }
+        Self {
+            run,
+            first_name: Vec::new(),
+            data: NameBlocks::default(),
+            table: NameBlocks::default(),
+        }
     }
 
     /// Appends the entry `name`, which must sort after the previous entry.
@@ -126,8 +132,8 @@ impl RunWriter {
                 self.write_part(blobs)?;
             }
             if self.data.count() == 0 {
-                self.first.clear();
-                self.first.extend_from_slice(name);
+                self.first_name.clear();
+                self.first_name.extend_from_slice(name);
             } else {
                 self.table.push(separator(self.data.last(), name));
             }
@@ -145,9 +151,9 @@ impl RunWriter {
             return Err(io::Error::other("a run of keys has too many parts"));
         }
         let counts = BlockCounts { data: self.data.count(), tables: self.table.count() };
-        let blob = blob_of(self.run.number, self.run.parts.len());
+        let blob = blob_of(self.run.id, self.run.parts.len());
         // Record the part before writing it, so that cleanup also deletes it if the write fails.
-        self.run.parts.push(RunPart { first: self.first.as_slice().into(), counts });
+        self.run.parts.push(RunPart { first_name: self.first_name.as_slice().into(), counts });
         blobs.write(blob, self.data.seal(&mut self.table, blob))?;
         self.data.clear();
         self.table.clear();
@@ -167,7 +173,7 @@ impl RunWriter {
     pub(super) fn abandon(&mut self) -> SortedRun {
         SortedRun {
             parts: std::mem::take(&mut self.run.parts),
-            recent: RecentReads::default(),
+            recent_reads: RecentReads::default(),
             ..self.run
         }
     }
@@ -175,7 +181,7 @@ impl RunWriter {
 
 /// Returns a short key that separates two adjacent blocks: the shortest prefix `p` of `name` with `before < p <= name`. For example,
 /// `apple` and `apricot` give `apr`.
-fn separator<'a>(before: &[u8], name: &'a [u8]) -> &'a [u8] {
-    let shared = before.iter().zip(name).take_while(|(a, b)| a == b).count();
-    &name[..name.len().min(shared + 1)]
+fn separator<'a>(previous: &[u8], name: &'a [u8]) -> &'a [u8] {
+    let prefix_len = previous.iter().zip(name).take_while(|(a, b)| a == b).count();
+    &name[..name.len().min(prefix_len + 1)]
 }

@@ -39,15 +39,15 @@ impl KeyIndex {
         blobs: &'a dyn BlobStore,
         from: &[u8],
     ) -> Option<MergeCursor<'a>> {
-        let (runs, sets) = {
+        let (runs, memtables) = {
             let state = self.state.lock();
-            if !state.is_loaded || state.missing.is_some() {
+            if !state.is_loaded || state.missing_since.is_some() {
                 return None;
             }
-            let sets = state.full.iter().chain([&state.newest]).cloned().collect();
-            (state.runs.clone(), sets)
+            let memtables = state.full_memtables.iter().chain([&state.memtable]).cloned().collect();
+            (state.runs.clone(), memtables)
         };
-        MergeCursor::new(blobs, &runs, sets, from)
+        MergeCursor::new(blobs, &runs, memtables, from)
             .map_err(|unreadable| self.retire_unreadable(unreadable))
             .ok()
     }
@@ -55,8 +55,8 @@ impl KeyIndex {
 
 /// An ordered scan of the key index entries with a given prefix.
 struct NameScan<'a> {
-    keys: &'a KeyIndex,
-    merge: MergeCursor<'a>,
+    key_index: &'a KeyIndex,
+    cursor: MergeCursor<'a>,
     prefix: Vec<u8>,
     name: Vec<u8>,
     at_end: bool,
@@ -69,14 +69,14 @@ impl NameScan<'_> {
             return None;
         }
         self.at_end = true;
-        match self.merge.next(&mut self.name) {
-            Ok(found) if !found || !self.name.starts_with(&self.prefix) => None,
+        match self.cursor.next(&mut self.name) {
+            Ok(has_entry) if !has_entry || !self.name.starts_with(&self.prefix) => None,
             Ok(_) => {
                 let name = ParsedName::parse(&self.name)?;
                 self.at_end = false;
                 Some(Ok(name))
             }
-            Err(unreadable) => Some(Err(self.keys.retire_unreadable(unreadable))),
+            Err(unreadable) => Some(Err(self.key_index.retire_unreadable(unreadable))),
         }
     }
 }
@@ -87,8 +87,8 @@ impl NameScan<'_> {
 pub(crate) struct KeyScan<'a>(NameScan<'a>);
 
 impl<'a> KeyScan<'a> {
-    fn new(keys: &'a KeyIndex, merge: MergeCursor<'a>, prefix: &str) -> Self {
-        Self(NameScan::new(keys, merge, prefix.as_bytes().to_vec()))
+    fn new(key_index: &'a KeyIndex, cursor: MergeCursor<'a>, prefix: &str) -> Self {
+        Self(NameScan::new(key_index, cursor, prefix.as_bytes().to_vec()))
     }
 }
 
@@ -110,8 +110,8 @@ impl Iterator for KeyScan<'_> {
 pub(crate) struct TagScan<'a>(NameScan<'a>);
 
 impl<'a> TagScan<'a> {
-    fn new(keys: &'a KeyIndex, merge: MergeCursor<'a>, prefix: Vec<u8>) -> Self {
-        Self(NameScan::new(keys, merge, prefix))
+    fn new(key_index: &'a KeyIndex, cursor: MergeCursor<'a>, prefix: Vec<u8>) -> Self {
+        Self(NameScan::new(key_index, cursor, prefix))
     }
 }
 
@@ -128,7 +128,7 @@ impl Iterator for TagScan<'_> {
 }
 
 impl<'a> NameScan<'a> {
-    fn new(keys: &'a KeyIndex, merge: MergeCursor<'a>, prefix: Vec<u8>) -> Self {
-        Self { keys, merge, prefix, name: Vec::new(), at_end: false }
+    fn new(key_index: &'a KeyIndex, cursor: MergeCursor<'a>, prefix: Vec<u8>) -> Self {
+        Self { key_index, cursor, prefix, name: Vec::new(), at_end: false }
     }
 }

@@ -29,7 +29,7 @@ impl KeyIndex {
     pub(crate) fn run(&self, blobs: &dyn BlobStore, objects: &dyn ObjectLookup) {
         let mut worker = KeyIndexWorker::start(self, blobs, objects);
         loop {
-            let pause = match worker.step() {
+            let timeout = match worker.step() {
                 Ok(StepOutcome::Worked) => Some(Duration::ZERO),
                 Ok(StepOutcome::Idle { has_retired }) => has_retired.then_some(DELETE_RETRY_DELAY),
                 Err(error) => {
@@ -37,7 +37,7 @@ impl KeyIndex {
                     Some(RETRY_DELAY)
                 }
             };
-            if !self.wait_for_work(pause) {
+            if !self.wait_for_work(timeout) {
                 break;
             }
         }
@@ -59,37 +59,44 @@ pub(super) enum StepOutcome {
 
 /// The state of the thread that flushes the key index to disk and merges its sorted runs.
 pub(super) struct KeyIndexWorker<'a> {
-    keys: &'a KeyIndex,
+    key_index: &'a KeyIndex,
     blobs: &'a dyn BlobStore,
     objects: &'a dyn ObjectLookup,
-    merging: Option<Merging<'a>>,
+    active_merge: Option<Merging<'a>>,
     /// Whether a merge has dropped the keys of removed objects. If so, those removals must be made durable before the key index's manifest
     /// is written. Otherwise a crash could undo a removal, and the restored object would be missing from the key index.
-    is_unsettled: bool,
+    has_unsynced_removals: bool,
     /// The number of entries left after the last merge of all sorted runs, if that merge was not worthwhile, and 0 otherwise. A merge is
     /// worthwhile if it removes at least a quarter of the entries. [`next_merge`] uses this value to avoid repeating a useless merge.
-    fruitless: u64,
+    futile_merge_names: u64,
 }
 
 /// The state of an unfinished merge of sorted runs.
 struct Merging<'a> {
     inputs: Vec<Arc<SortedRun>>,
-    merge: MergeCursor<'a>,
+    cursor: MergeCursor<'a>,
     writer: RunWriter,
-    dropped: u64,
-    is_of_all: bool,
+    dropped_names: u64,
+    is_full_merge: bool,
 }
 
 impl<'a> KeyIndexWorker<'a> {
     /// Creates the worker, and loads the run list from disk.
     pub(super) fn start(
-        keys: &'a KeyIndex,
+        key_index: &'a KeyIndex,
         blobs: &'a dyn BlobStore,
         objects: &'a dyn ObjectLookup,
     ) -> Self {
         let loaded = LoadedRuns::read(blobs);
-        keys.update_and_notify(|state| state.load(loaded, keys.stored_at_start));
-        Self { keys, blobs, objects, merging: None, is_unsettled: false, fruitless: 0 }
+        key_index.update_and_notify(|state| state.load(loaded, key_index.stored_at_start));
+        Self {
+            key_index,
+            blobs,
+            objects,
+            active_merge: None,
+            has_unsynced_removals: false,
+            futile_merge_names: 0,
+        }
     }
 
     /// Does one unit of work. In order of priority: writes the manifest, flushes a memtable, or deletes obsolete runs and advances a merge.
@@ -100,8 +107,8 @@ impl<'a> KeyIndexWorker<'a> {
             return Ok(StepOutcome::Worked);
         }
         let has_retired = self.remove_retired()?;
-        if let Some(merging) = self.merging.take() {
-            self.continue_merge(merging)?;
+        if let Some(active_merge) = self.active_merge.take() {
+            self.continue_merge(active_merge)?;
         } else if !self.begin_merge() {
             return Ok(StepOutcome::Idle { has_retired });
         }
@@ -110,12 +117,12 @@ impl<'a> KeyIndexWorker<'a> {
 
     /// Cancels any merge and flushes the in-memory entries, so that the key index needs no rebuild after a restart.
     pub(super) fn finish(mut self) -> io::Result<()> {
-        if let Some(mut merging) = self.merging.take() {
-            self.abandon(&mut merging.writer);
+        if let Some(mut active_merge) = self.active_merge.take() {
+            self.abandon(&mut active_merge.writer);
         }
-        self.keys.update_and_notify(|state| {
+        self.key_index.update_and_notify(|state| {
             state.is_stopped = true;
-            if !state.newest.is_empty() {
+            if !state.memtable.is_empty() {
                 state.rotate_memtable();
             }
         });
@@ -126,115 +133,123 @@ impl<'a> KeyIndexWorker<'a> {
     }
 
     fn write_full_set(&mut self) -> io::Result<bool> {
-        let next = self.keys.update_and_notify(|state| {
-            let set = state.full.front().filter(|_| state.runs.len() < MAX_RUNS)?.clone();
-            Some((set, state.take_run_number()))
+        let next = self.key_index.update_and_notify(|state| {
+            let memtable =
+                state.full_memtables.front().filter(|_| state.runs.len() < MAX_RUNS)?.clone();
+            Some((memtable, state.take_run_number()))
         });
-        let Some((set, number)) = next else { return Ok(false) };
-        let mut writer = RunWriter::new(number);
-        let run = self.write_run(&mut writer, set).inspect_err(|_| self.abandon(&mut writer))?;
-        self.keys.update_and_notify(|state| {
-            state.full.pop_front();
+        let Some((memtable, run_id)) = next else { return Ok(false) };
+        let mut writer = RunWriter::new(run_id);
+        let run =
+            self.write_run(&mut writer, memtable).inspect_err(|_| self.abandon(&mut writer))?;
+        self.key_index.update_and_notify(|state| {
+            state.full_memtables.pop_front();
             state.runs.extend(run.map(Arc::new));
-            state.is_unlisted = true;
+            state.is_manifest_dirty = true;
         });
         Ok(true)
     }
 
-    /// Writes the memtable `set` to disk as a sorted run. Returns `None` if `set` is empty. Keys of removed objects are not filtered out,
+    /// Writes the memtable `memtable` to disk as a sorted run. Returns `None` if `memtable` is empty. Keys of removed objects are not filtered out,
     /// because few recently stored objects have been removed.
     fn write_run(
         &self,
         writer: &mut RunWriter,
-        set: Arc<super::fresh::FreshNames>,
+        memtable: Arc<super::fresh::FreshNames>,
     ) -> io::Result<Option<SortedRun>> {
-        let mut merge =
-            MergeCursor::new(self.blobs, &[], vec![set], &[]).map_err(|none| none.error)?;
+        let mut cursor = MergeCursor::new(self.blobs, &[], vec![memtable], &[])
+            .map_err(|unreadable| unreadable.error)?;
         let mut name = Vec::new();
-        while merge.next(&mut name).map_err(|none| none.error)? {
+        while cursor.next(&mut name).map_err(|unreadable| unreadable.error)? {
             writer.push(self.blobs, &name)?;
         }
         writer.finish(self.blobs)
     }
 
     fn write_list(&mut self) -> io::Result<bool> {
-        if !self.keys.state.lock().is_unlisted {
+        if !self.key_index.state.lock().is_manifest_dirty {
             return Ok(false);
         }
-        if self.is_unsettled {
+        if self.has_unsynced_removals {
             self.objects.settle()?;
-            self.is_unsettled = false;
+            self.has_unsynced_removals = false;
         }
-        let list = self.keys.update_and_notify(|state| {
-            state.is_unlisted = false;
+        let manifest = self.key_index.update_and_notify(|state| {
+            state.is_manifest_dirty = false;
             state.to_run_list()
         });
-        list.write(self.blobs)
-            .inspect_err(|_| self.keys.update_and_notify(|state| state.is_unlisted = true))?;
+        manifest.write(self.blobs).inspect_err(|_| {
+            self.key_index.update_and_notify(|state| state.is_manifest_dirty = true);
+        })?;
         Ok(true)
     }
 
     /// Deletes the obsolete sorted runs that have no readers. Returns `true` if any obsolete runs remain.
     fn remove_retired(&self) -> io::Result<bool> {
         loop {
-            let next = self.keys.update_and_notify(|state| {
-                let unread = |run: &RetiredRun| run.readers.strong_count() == 0;
-                state.retired.iter().position(unread).map(|at| state.retired.swap_remove(at))
+            let next = self.key_index.update_and_notify(|state| {
+                let has_no_readers = |run: &RetiredRun| run.readers.strong_count() == 0;
+                state
+                    .retired_runs
+                    .iter()
+                    .position(has_no_readers)
+                    .map(|index| state.retired_runs.swap_remove(index))
             });
             let Some(run) = next else { break };
             if let Err(error) = run.remove(self.blobs) {
-                self.keys.update_and_notify(|state| state.retired.push(run));
+                self.key_index.update_and_notify(|state| state.retired_runs.push(run));
                 return Err(error);
             }
         }
-        Ok(!self.keys.state.lock().retired.is_empty())
+        Ok(!self.key_index.state.lock().retired_runs.is_empty())
     }
 
     fn begin_merge(&mut self) -> bool {
-        let objects = self.objects.count();
-        let next = self.keys.update_and_notify(|state| {
-            if state.retired.len() > MAX_RUNS {
+        let object_count = self.objects.count();
+        let plan = self.key_index.update_and_notify(|state| {
+            if state.retired_runs.len() > MAX_RUNS {
                 return None;
             }
             let sizes: Vec<_> = state.runs.iter().map(|run| run.size).collect();
-            let chosen = next_merge(&sizes, objects, self.fruitless)?;
-            let inputs: Vec<_> = chosen.iter().map(|run| state.runs[*run].clone()).collect();
-            let number = state.take_run_number();
-            state.merging = Some(RetiredRun::for_merge_output(number, &inputs));
-            Some((inputs, chosen.len() == sizes.len(), number))
+            let run_indices = next_merge(&sizes, object_count, self.futile_merge_names)?;
+            let inputs: Vec<_> = run_indices.iter().map(|run| state.runs[*run].clone()).collect();
+            let run_id = state.take_run_number();
+            state.merge_output = Some(RetiredRun::for_merge_output(run_id, &inputs));
+            Some((inputs, run_indices.len() == sizes.len(), run_id))
         });
-        let Some((inputs, is_of_all, number)) = next else { return false };
+        let Some((inputs, is_full_merge, run_id)) = plan else { return false };
         match MergeCursor::new(self.blobs, &inputs, Vec::new(), &[]) {
-            Ok(merge) => {
-                let writer = RunWriter::new(number);
-                self.merging = Some(Merging { inputs, merge, writer, dropped: 0, is_of_all });
+            Ok(cursor) => {
+                let writer = RunWriter::new(run_id);
+                self.active_merge =
+                    Some(Merging { inputs, cursor, writer, dropped_names: 0, is_full_merge });
             }
             Err(unreadable) => {
-                self.keys.update_and_notify(|state| state.merging = None);
-                drop(self.keys.retire_unreadable(unreadable));
+                self.key_index.update_and_notify(|state| state.merge_output = None);
+                drop(self.key_index.retire_unreadable(unreadable));
             }
         }
         true
     }
 
-    fn continue_merge(&mut self, mut merging: Merging<'a>) -> io::Result<()> {
+    fn continue_merge(&mut self, mut active_merge: Merging<'a>) -> io::Result<()> {
         let mut name = Vec::new();
         for _ in 0..NAMES_PER_STEP {
-            match merging.merge.next(&mut name) {
-                Ok(true) if self.is_dead(&name) => merging.dropped += 1,
-                Ok(true) => merging
+            match active_merge.cursor.next(&mut name) {
+                Ok(true) if self.is_dead(&name) => active_merge.dropped_names += 1,
+                Ok(true) => active_merge
                     .writer
                     .push(self.blobs, &name)
-                    .inspect_err(|_| self.abandon(&mut merging.writer))?,
-                Ok(false) => return self.end_merge(merging),
+                    .inspect_err(|_| self.abandon(&mut active_merge.writer))?,
+                Ok(false) => return self.end_merge(active_merge),
                 Err(unreadable) => {
-                    self.abandon(&mut merging.writer);
-                    drop(self.keys.retire_unreadable(unreadable));
+                    self.abandon(&mut active_merge.writer);
+                    drop(self.key_index.retire_unreadable(unreadable));
                     return Ok(());
                 }
             }
         }
-        self.merging = Some(merging);
+        self.active_merge = Some(active_merge);
         Ok(())
     }
 
@@ -246,27 +261,28 @@ impl<'a> KeyIndexWorker<'a> {
         }
     }
 
-    fn end_merge(&mut self, merging: Merging<'a>) -> io::Result<()> {
-        let Merging { inputs, merge, mut writer, dropped, is_of_all } = merging;
+    fn end_merge(&mut self, active_merge: Merging<'a>) -> io::Result<()> {
+        let Merging { inputs, cursor, mut writer, dropped_names, is_full_merge } = active_merge;
         let run = writer.finish(self.blobs).inspect_err(|_| self.abandon(&mut writer))?;
-        drop(merge);
+        drop(cursor);
         let size = run.as_ref().map(|run| run.size).unwrap_or_default();
-        let stale = has_stale_tags(size, self.objects.count());
-        self.is_unsettled |= dropped > 0;
-        if is_of_all {
-            let names: u64 = inputs.iter().map(|run| run.size.names()).sum();
-            self.fruitless = if size.names() > names / 4 * 3 { size.names() } else { 0 };
+        let needs_rebuild = has_stale_tags(size, self.objects.count());
+        self.has_unsynced_removals |= dropped_names > 0;
+        if is_full_merge {
+            let input_names: u64 = inputs.iter().map(|run| run.size.names()).sum();
+            self.futile_merge_names =
+                if size.names() > input_names / 4 * 3 { size.names() } else { 0 };
         }
-        self.keys.update_and_notify(|state| {
+        self.key_index.update_and_notify(|state| {
             for input in &inputs {
-                state.retire(input.number);
+                state.retire(input.id);
             }
             state.runs.extend(run.map(Arc::new));
-            state.merging = None;
-            state.is_unlisted = true;
-            if stale {
-                while let Some(number) = state.runs.first().map(|run| run.number) {
-                    state.retire(number);
+            state.merge_output = None;
+            state.is_manifest_dirty = true;
+            if needs_rebuild {
+                while let Some(run_id) = state.runs.first().map(|run| run.id) {
+                    state.retire(run_id);
                 }
                 state.mark_incomplete(MissingSince::Ever);
             }
@@ -277,13 +293,13 @@ impl<'a> KeyIndexWorker<'a> {
     /// Deletes the blobs of a partly written sorted run, because a retry may need their space. If that fails, queues the run for later
     /// deletion.
     fn abandon(&self, writer: &mut RunWriter) {
-        let unfinished = RetiredRun::new(&Arc::new(writer.abandon()));
-        let is_left = unfinished.remove(self.blobs).is_err();
-        self.keys.update_and_notify(|state| {
-            state.merging.take_if(|merging| merging.number == unfinished.number);
-            state.retired.extend(is_left.then_some(unfinished));
+        let partial_run = RetiredRun::new(&Arc::new(writer.abandon()));
+        let removal_failed = partial_run.remove(self.blobs).is_err();
+        self.key_index.update_and_notify(|state| {
+            state.merge_output.take_if(|output| output.id == partial_run.id);
+            state.retired_runs.extend(removal_failed.then_some(partial_run));
             // Rewrite the manifest to record that this run ID is used up. A retry takes a new ID.
-            state.is_unlisted = true;
+            state.is_manifest_dirty = true;
         });
     }
 }

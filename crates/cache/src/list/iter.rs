@@ -18,13 +18,13 @@ use crate::read::pin::PinGuard;
 pub struct ObjectIter {
     reads: Arc<ReadSide>,
     /// The key hash at which the iteration continues, or `None` at the end.
-    from: Option<u64>,
+    resume_hash: Option<u64>,
     /// The unvisited entries of the current index shard, in descending hash order, so that the next entry is last.
     entries: Vec<(u64, Location)>,
     /// Whether `entries` was filled with all matches up front. If `false`, it is refilled from one index shard at a time.
-    listed: bool,
+    has_all_matches: bool,
     /// The key hash up to which object headers have been prefetched.
-    read_to: Option<u64>,
+    prefetched_to: Option<u64>,
 }
 
 /// Number of low hash bits that a cursor omits: `cursor = hash >> CURSOR_SHIFT`. The remaining 53 bits fit in a double, so clients that
@@ -39,8 +39,14 @@ const END_CURSOR: u64 = 1 << (64 - CURSOR_SHIFT);
 
 impl ObjectIter {
     pub(crate) fn new(reads: Arc<ReadSide>, cursor: u64) -> Self {
-        let from = (cursor < END_CURSOR).then_some(cursor << CURSOR_SHIFT);
-        Self { reads, from, entries: Vec::new(), listed: false, read_to: None }
+        let resume_hash = (cursor < END_CURSOR).then_some(cursor << CURSOR_SHIFT);
+        Self {
+            reads,
+            resume_hash,
+            entries: Vec::new(),
+            has_all_matches: false,
+            prefetched_to: None,
+        }
     }
 
     /// Creates an iterator over the objects whose keys start with `prefix`. It may also yield other objects, so the caller must filter.
@@ -51,19 +57,20 @@ impl ObjectIter {
 
     /// Creates an iterator over the objects that match `scope`. It may also yield other objects, so the caller must filter. Blocks.
     pub(crate) fn with_scope(listing: &Arc<ListContext>, scope: &RuleScope, cursor: u64) -> Self {
-        let mut walk = Self::new(listing.reads.clone(), cursor);
+        let mut iter = Self::new(listing.reads.clone(), cursor);
         // Use the key index only if few objects match. With many matches, scanning all objects finds them quickly enough.
-        let many = (walk.reads.catalog.index.client_objects() / 8).clamp(1000, MAX_INDEX_MATCHES);
-        if let Some(from) = walk.from
-            && let Some(mut hashes) = names::hashes_in_scope(listing, scope, many)
+        let max_matches =
+            (iter.reads.catalog.index.client_objects() / 8).clamp(1000, MAX_INDEX_MATCHES);
+        if let Some(resume_hash) = iter.resume_hash
+            && let Some(mut hashes) = names::hashes_in_scope(listing, scope, max_matches)
         {
-            hashes.retain(|hash| *hash >= from);
+            hashes.retain(|hash| *hash >= resume_hash);
             hashes.sort_unstable_by(|a, b| b.cmp(a));
-            let find = |hash| Some((hash, walk.reads.catalog.index.find(hash)?));
-            walk.entries = hashes.into_iter().filter_map(find).collect();
-            walk.listed = true;
+            let find = |hash| Some((hash, iter.reads.catalog.index.find(hash)?));
+            iter.entries = hashes.into_iter().filter_map(find).collect();
+            iter.has_all_matches = true;
         }
-        walk
+        iter
     }
 
     /// The next object, or `None` at the end.
@@ -72,8 +79,8 @@ impl ObjectIter {
     /// Dropping the future loses nothing: the same object is returned by the next call.
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
         while self.next_hash().is_some() {
-            if let (Some(found), _) = self.step().await {
-                return Some(found);
+            if let (Some(result), _) = self.step().await {
+                return Some(result);
             }
         }
         None
@@ -88,12 +95,12 @@ impl ObjectIter {
     /// listings. `has_advanced` is `false` at the end, or if this call only prefetched headers.
     pub(crate) async fn step(&mut self) -> (Option<Result<ObjectMeta, CacheError>>, bool) {
         let Some((hash, location)) = self.peek() else { return (None, false) };
-        if self.read_to < Some(hash) && pin_if_uncached(&self.reads, location).is_some() {
+        if self.prefetched_to < Some(hash) && pin_if_uncached(&self.reads, location).is_some() {
             self.read_ahead().await;
             // Return without advancing, so that the next call looks up the location again. The object may have moved during the prefetch.
             return (None, false);
         }
-        let found = match pin(&self.reads, location) {
+        let header = match pin(&self.reads, location) {
             Some((version, _guard)) => match self.reads.catalog.descriptions.peek(version) {
                 Some(description) => Ok(Some(description)),
                 None => self.reads.load_header(version).await,
@@ -102,21 +109,21 @@ impl ObjectIter {
         };
         self.advance_past(hash);
         let catalog = &self.reads.catalog;
-        let listed = found.map(|found| {
-            let shown = found.filter(|description| {
+        let meta = header.map(|header| {
+            let visible = header.filter(|description| {
                 description.is_listed(catalog.clock.now_ms())
                     && !catalog.rules.is_purged(description)
             });
-            shown.map(|description| description.meta.clone())
+            visible.map(|description| description.meta.clone())
         });
-        (listed.transpose(), true)
+        (meta.transpose(), true)
     }
 
     /// Returns the iterator's position. Pass it to [`crate::RawDiskCache::iter_from`] to resume the iteration.
     pub fn cursor(&self) -> u64 {
-        match self.from {
+        match self.resume_hash {
             // Rounded up, so that no object is returned twice.
-            Some(from) => from.div_ceil(1 << CURSOR_SHIFT),
+            Some(resume_hash) => resume_hash.div_ceil(1 << CURSOR_SHIFT),
             None => END_CURSOR,
         }
     }
@@ -131,68 +138,72 @@ impl ObjectIter {
     /// Returns the next index entry without advancing. Call [`Self::advance_past`] to advance.
     fn peek(&mut self) -> Option<(u64, Location)> {
         let index = &self.reads.catalog.index;
-        if self.listed {
+        if self.has_all_matches {
             return self.peek_listed();
         }
         while self.entries.is_empty() {
-            let from = self.from?;
-            let shard = index.shard_of(from);
+            let resume_hash = self.resume_hash?;
+            let shard = index.shard_of(resume_hash);
             index.copy_shard(shard, &mut self.entries);
-            self.entries.retain(|(hash, location)| *hash >= from && !location.is_internal());
+            self.entries.retain(|(hash, location)| *hash >= resume_hash && !location.is_internal());
             self.entries.sort_unstable_by_key(|(hash, _)| std::cmp::Reverse(*hash));
             if self.entries.is_empty() {
                 // Continue at the first hash of the next shard. Shards divide the hash space into equal, ascending ranges.
-                let next = ((u128::from(shard) + 1) << 64) / u128::from(index.shards());
-                self.from = u64::try_from(next).ok();
+                let next_shard_start = ((u128::from(shard) + 1) << 64) / u128::from(index.shards());
+                self.resume_hash = u64::try_from(next_shard_start).ok();
             }
         }
         // Look up the location again, because the object may have moved since the shard was copied.
-        self.entries.last().map(|(hash, was)| (*hash, index.find(*hash).unwrap_or(*was)))
+        self.entries
+            .last()
+            .map(|(hash, old_location)| (*hash, index.find(*hash).unwrap_or(*old_location)))
     }
 
     fn peek_listed(&mut self) -> Option<(u64, Location)> {
         while let Some((hash, _)) = self.entries.last() {
             // Look up the location again, because the object may have moved since the matches were collected.
-            if let Some(now) = self.reads.catalog.index.find(*hash) {
-                return Some((*hash, now));
+            if let Some(location) = self.reads.catalog.index.find(*hash) {
+                return Some((*hash, location));
             }
             self.entries.pop();
         }
-        self.from = None;
+        self.resume_hash = None;
         None
     }
 
     fn advance_past(&mut self, hash: u64) {
         self.entries.pop();
-        self.from = hash.checked_add(1);
+        self.resume_hash = hash.checked_add(1);
     }
 
     /// Prefetches the headers of the next entries. Errors are ignored here, and surface when each entry is read.
     async fn read_ahead(&mut self) {
-        let next = self.entries[self.entries.len().saturating_sub(READ_AHEAD_HEADERS)..].to_vec();
-        self.read_to = next.first().map(|(hash, _)| *hash);
+        let batch = self.entries[self.entries.len().saturating_sub(READ_AHEAD_HEADERS)..].to_vec();
+        self.prefetched_to = batch.first().map(|(hash, _)| *hash);
         let reads = self.reads.clone();
         let job = move || {
             if let Some(file) = reads.disk.device.file() {
                 for (version, _pin) in
-                    next.iter().filter_map(|(_, at)| pin_if_uncached(&reads, *at))
+                    batch.iter().filter_map(|(_, location)| pin_if_uncached(&reads, *location))
                 {
                     file.will_need(version.unit * UNIT_BYTES, BLOCK_BYTES);
                 }
             }
-            for (version, _pin) in next.iter().filter_map(|(_, at)| pin_if_uncached(&reads, *at)) {
+            for (version, _pin) in
+                batch.iter().filter_map(|(_, location)| pin_if_uncached(&reads, *location))
+            {
                 if let Ok(description) = reads.load_header_blocking(version) {
                     reads.catalog.descriptions.insert(description);
                 }
             }
         };
-        self.reads.disk.blocking.run(job).await;
+        self.reads.disk.blocking_pool.run(job).await;
     }
 }
 
 fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
-    let (leader, seq) = reads.catalog.try_pin(location)?;
-    Some((Version { unit: location.unit(), seq }, PinGuard::new(reads, leader)))
+    let (first_region, seq) = reads.catalog.try_pin(location)?;
+    Some((Version { unit: location.unit(), seq }, PinGuard::new(reads, first_region)))
 }
 
 /// Pins the object data at `location`, so that its header can be read from disk. Returns `None` if the header is already cached in memory,
@@ -216,7 +227,7 @@ mod tests {
         }
         let engine = cache.engine();
         let list = || ObjectIter::with_prefix(&engine.listing, "a/", 0);
-        straightway_testing::wait_until("the sorted keys", || list().listed);
+        straightway_testing::wait_until("the sorted keys", || list().has_all_matches);
         let mut walk = list();
         for (_, location) in &walk.entries {
             engine.catalog.descriptions.remove(pin(&engine.reads, *location).expect("pinned").0);

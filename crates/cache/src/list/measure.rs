@@ -21,7 +21,7 @@ pub(crate) fn measure(
     scan(
         listing,
         prefixes,
-        |key, at| at.role() == ExtentRole::Divided || needs_attributes(key),
+        |key, location| location.role() == ExtentRole::Divided || needs_attributes(key),
         visit,
     )
 }
@@ -41,15 +41,16 @@ fn scan(
     needs_header: impl Fn(&str, Location) -> bool,
     mut visit: impl FnMut(&str, u64, &[u8]),
 ) -> bool {
-    let keeper = KeyIndexBackend(listing);
+    let backend = KeyIndexBackend(listing);
     let catalog = &listing.catalog;
-    let mut unread = Vec::new();
-    for (done, prefix) in prefixes.iter().enumerate() {
-        let Some(keys) = listing.keys.scan_prefix(&keeper, prefix, None) else {
-            let is_left = |key: &str| prefixes[done..].iter().any(|prefix| key.starts_with(prefix));
-            return visit_headers(listing, &mut unread, &mut visit)
+    let mut pending_entries = Vec::new();
+    for (index, prefix) in prefixes.iter().enumerate() {
+        let Some(keys) = listing.key_index.scan_prefix(&backend, prefix, None) else {
+            let is_unvisited =
+                |key: &str| prefixes[index..].iter().any(|prefix| key.starts_with(prefix));
+            return visit_headers(listing, &mut pending_entries, &mut visit)
                 && walk(&listing.reads, |header| {
-                    if is_left(header.key) {
+                    if is_unvisited(header.key) {
                         visit(header.key, disk_usage_of(header), header.attributes);
                     }
                     true
@@ -62,18 +63,18 @@ fn scan(
             let hash = catalog.hash(&key);
             let Some(location) = catalog.index.find(hash) else { continue };
             if needs_header(&key, location) {
-                unread.push((hash, location));
+                pending_entries.push((hash, location));
             } else {
                 visit(&key, location.size_units() * UNIT_BYTES, &[]);
             }
-            if unread.len() == MAX_HEADERS_PER_PASS
-                && !visit_headers(listing, &mut unread, &mut visit)
+            if pending_entries.len() == MAX_HEADERS_PER_PASS
+                && !visit_headers(listing, &mut pending_entries, &mut visit)
             {
                 return false;
             }
         }
     }
-    visit_headers(listing, &mut unread, &mut visit)
+    visit_headers(listing, &mut pending_entries, &mut visit)
 }
 
 /// Reads the header of each entry, passes its key, size and attributes to `visit`, and clears `entries`. Returns `false` if some headers
@@ -83,7 +84,7 @@ fn visit_headers(
     entries: &mut Vec<(u64, Location)>,
     visit: &mut impl FnMut(&str, u64, &[u8]),
 ) -> bool {
-    let is_whole = entries.is_empty()
+    let is_complete = entries.is_empty()
         || walk_entries(&listing.reads, entries, &mut |header| {
             visit(header.key, disk_usage_of(header), header.attributes);
             true
@@ -91,12 +92,12 @@ fn visit_headers(
         .inspect_err(WalkError::log)
         .is_ok();
     entries.clear();
-    is_whole
+    is_complete
 }
 
 fn disk_usage_of(header: &VisitedHeader<'_>) -> u64 {
-    let parts = header.divided.map_or(0, |divided| divided.extents_len(header.body_len));
-    header.location.size_units() * UNIT_BYTES + parts
+    let part_bytes = header.divided.map_or(0, |divided| divided.extents_len(header.body_len));
+    header.location.size_units() * UNIT_BYTES + part_bytes
 }
 
 #[cfg(test)]
@@ -139,7 +140,7 @@ mod tests {
         assert!((3_120_000..3_135_000).contains(&found["a/large"].0), "{found:?}");
         assert!((10_000..11_500).contains(&found["a/small"].0), "{found:?}");
         assert_eq!(found["c"].1, b"wanted");
-        listing.keys.lose_for_good();
+        listing.key_index.lose_for_good();
         assert!(!is_sorted());
         assert_eq!(measured(&cache), found);
     }

@@ -16,7 +16,7 @@ use crate::write::WriteSide;
 /// The state needed to list objects: the sorted key index, and the cache components that store and rebuild that index.
 #[derive(Debug)]
 pub(crate) struct ListContext {
-    pub(crate) keys: Arc<KeyIndex>,
+    pub(crate) key_index: Arc<KeyIndex>,
 
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) reads: Arc<ReadSide>,

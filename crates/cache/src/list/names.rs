@@ -48,12 +48,12 @@ impl ObjectLookup for KeyIndexBackend<'_> {
 
 /// Runs the thread that writes and merges the key index's sorted runs. Returns when the key index is stopped.
 pub(crate) fn run(listing: &Arc<ListContext>) {
-    listing.keys.run(&KeyIndexBackend(listing), &KeyIndexBackend(listing));
+    listing.key_index.run(&KeyIndexBackend(listing), &KeyIndexBackend(listing));
 }
 
 /// Runs the thread that rebuilds missing key index entries from the object headers. Returns when the key index is stopped.
 pub(crate) fn run_rebuilder(listing: &Arc<ListContext>) {
-    while let Some(collection) = listing.keys.wait_until_missing() {
+    while let Some(collection) = listing.key_index.wait_until_missing() {
         let add = |header: &VisitedHeader<'_>| {
             collection.add(header.key, header.tags.iter().copied(), header.hash)
         };
@@ -63,19 +63,19 @@ pub(crate) fn run_rebuilder(listing: &Arc<ListContext>) {
     }
 }
 
-/// Returns up to `at_most` keys, in order, that start with `prefix` and sort after `after`. Returns `None` if the key index is incomplete.
+/// Returns up to `limit` keys, in order, that start with `prefix` and sort after `after`. Returns `None` if the key index is incomplete.
 /// Blocks.
 pub(crate) fn sorted_keys(
     listing: &Arc<ListContext>,
     prefix: &str,
     after: Option<&str>,
-    at_most: usize,
+    limit: usize,
 ) -> Option<Vec<String>> {
-    let keeper = KeyIndexBackend(listing);
+    let backend = KeyIndexBackend(listing);
     let mut keys = Vec::new();
-    let mut found = listing.keys.scan_prefix(&keeper, prefix, after)?;
-    while keys.len() < at_most
-        && let Some(key) = found.next()
+    let mut key_scan = listing.key_index.scan_prefix(&backend, prefix, after)?;
+    while keys.len() < limit
+        && let Some(key) = key_scan.next()
     {
         let key = key.ok()?;
         if listing.catalog.index.find(listing.catalog.hash(&key)).is_some() {
@@ -86,29 +86,29 @@ pub(crate) fn sorted_keys(
 }
 
 /// Returns the key hashes of all objects that match `scope`, possibly with false positives. Returns `None` if the key index is incomplete,
-/// the prefix is empty, or there are more than `at_most` hashes. Blocks.
+/// the prefix is empty, or there are more than `limit` hashes. Blocks.
 pub(crate) fn hashes_in_scope(
     listing: &Arc<ListContext>,
     scope: &RuleScope,
-    at_most: u64,
+    limit: u64,
 ) -> Option<Vec<u64>> {
-    let keeper = KeyIndexBackend(listing);
+    let backend = KeyIndexBackend(listing);
     let mut hashes = Vec::new();
     let mut add = |hash| {
         hashes.push(hash);
-        hashes.len() as u64 <= at_most
+        hashes.len() as u64 <= limit
     };
-    let complete = match scope {
+    let is_complete = match scope {
         RuleScope::Prefix(prefix) if prefix.is_empty() => false,
         RuleScope::Prefix(prefix) => listing
-            .keys
-            .scan_prefix(&keeper, prefix, None)?
+            .key_index
+            .scan_prefix(&backend, prefix, None)?
             .all(|key| key.is_ok_and(|key| add(listing.catalog.hash(&key)))),
         RuleScope::Tag(tag) => {
-            listing.keys.scan_tag(&keeper, tag)?.all(|hash| hash.is_ok_and(&mut add))
+            listing.key_index.scan_tag(&backend, tag)?.all(|hash| hash.is_ok_and(&mut add))
         }
     };
-    complete.then_some(hashes)
+    is_complete.then_some(hashes)
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(crate) fn walk(
     let mut shard_entries = Vec::new();
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut shard_entries);
-        entries.extend(shard_entries.drain(..).filter(|(_, at)| !at.is_internal()));
+        entries.extend(shard_entries.drain(..).filter(|(_, location)| !location.is_internal()));
         if entries.len() < SORT_BATCH_ENTRIES && shard + 1 < index.shards() {
             continue;
         }
@@ -95,20 +95,20 @@ pub(crate) fn walk_entries(
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> Result<(), WalkError> {
     let buffer = reads.disk.aligned_buffer(DENSE_READ_BYTES).map_err(WalkError::NoBuffer)?;
-    let mut window = Window { disk: &reads.disk, buffer, held: 0..0, has_failed: false };
-    let mut lost = 0;
+    let mut window = Window { disk: &reads.disk, buffer, buffered_range: 0..0, has_failed: false };
+    let mut consecutive_losses = 0;
     entries.sort_unstable_by_key(|(_, location)| location.unit());
-    for some in entries.chunks(PREFETCH_HEADERS) {
-        let is_dense = window.check_dense_or_prefetch(some);
-        for (hash, location) in some {
+    for batch in entries.chunks(PREFETCH_HEADERS) {
+        let is_dense = window.check_dense_or_prefetch(batch);
+        for (hash, location) in batch {
             match window.visit(*hash, *location, is_dense, visit) {
                 Some(true) => {}
                 Some(false) => return Err(WalkError::Stopped),
                 None => visit_pinned(reads, *hash, *location, visit)?,
             }
             let is_lost = window.has_failed && reads.catalog.is_gone(*hash, *location);
-            lost = if is_lost { lost + 1 } else { 0 };
-            if lost == MAX_UNREADABLE_HEADERS {
+            consecutive_losses = if is_lost { consecutive_losses + 1 } else { 0 };
+            if consecutive_losses == MAX_UNREADABLE_HEADERS {
                 std::thread::sleep(FAILED_SCAN_DELAY);
                 return Err(WalkError::Lost);
             }
@@ -135,7 +135,7 @@ fn visit_pinned(
     let meta = object.meta();
     let generation = object.description().generation;
     let tags = meta.tags.iter().map(String::as_str).collect();
-    let goes_on = visit(&VisitedHeader {
+    let should_continue = visit(&VisitedHeader {
         hash,
         location: object.location(),
         generation,
@@ -145,14 +145,14 @@ fn visit_pinned(
         body_len: meta.len,
         divided: object.divided(),
     });
-    if goes_on { Ok(()) } else { Err(WalkError::Stopped) }
+    if should_continue { Ok(()) } else { Err(WalkError::Stopped) }
 }
 
 /// A read buffer for scanning object headers. Holds the most recently read range of the cache file.
 struct Window<'a> {
     disk: &'a Disk,
     buffer: PooledBuffer,
-    held: Range<u64>,
+    buffered_range: Range<u64>,
     /// Whether the last read failed.
     has_failed: bool,
 }
@@ -179,19 +179,19 @@ impl Window<'_> {
         visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
     ) -> Option<bool> {
         let offset = location.unit() * UNIT_BYTES;
-        if offset < self.held.start || self.held.end < offset + BLOCK_BYTES {
+        if offset < self.buffered_range.start || self.buffered_range.end < offset + BLOCK_BYTES {
             let len = if is_dense { DENSE_READ_BYTES as u64 } else { BLOCK_BYTES };
             let len = len.min(self.disk.layout.size.checked_sub(offset)?);
-            self.held = 0..0;
+            self.buffered_range = 0..0;
             self.buffer.set_len(usize::try_from(len).ok()?).ok()?;
-            let read = self.disk.device.read_at(&mut self.buffer, offset);
-            self.has_failed = read.is_err();
-            read.ok()?;
-            self.held = offset..offset + len;
+            let result = self.disk.device.read_at(&mut self.buffer, offset);
+            self.has_failed = result.is_err();
+            result.ok()?;
+            self.buffered_range = offset..offset + len;
         }
-        let start = usize::try_from(offset - self.held.start).ok()?;
+        let start = usize::try_from(offset - self.buffered_range.start).ok()?;
         let header = ExtentHeader::parse(&self.buffer[start..]).ok()?;
-        let is_genuine =
+        let matches_entry =
             header.key_hash() == hash && Location::seq_low(header.seq()) == location.seq_bits();
         let generation = header.generation();
         let key = header.key();
@@ -201,6 +201,6 @@ impl Window<'_> {
         let divided = header.divided();
         let header =
             VisitedHeader { hash, location, generation, key, tags, attributes, body_len, divided };
-        is_genuine.then(|| visit(&header))
+        matches_entry.then(|| visit(&header))
     }
 }

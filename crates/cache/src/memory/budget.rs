@@ -31,23 +31,23 @@ const SMALL_READ_WEIGHT: u64 = 32;
 pub(crate) struct MemoryBudget {
     system: OnceLock<SystemMemory>,
     state: Mutex<State>,
-    woken: Condvar,
+    wakeup: Condvar,
     /// Bytes reserved for the OS page cache, on top of the free headroom. Grows when small objects miss the page cache, and shrinks when
     /// frames (the RAM cache) are allocated.
-    for_page_cache: AtomicU64,
+    page_cache_reserve: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct State {
     /// The configured memory limit for frames (the RAM cache), in bytes.
-    setting: u64,
+    configured_limit: u64,
     /// The estimate from the last measurement of available memory. `None` before the first measurement.
     estimate: Option<Estimate>,
     /// Bytes allocated for frames (the RAM cache) since available memory was last measured.
-    claimed: u64,
+    unmeasured_bytes: u64,
     /// The detector for a cgroup memory limit that the process cannot read, or `None` if all limits are readable.
-    hidden: Option<HiddenLimit>,
+    hidden_limit: Option<HiddenLimit>,
     /// Whether a visible cgroup was at its memory limit in the last measurement.
     is_at_limit: bool,
     /// Whether the RAM cache was empty at the last memory measurement, and has not allocated since. Polling may stop in this state, so the
@@ -71,81 +71,86 @@ pub(crate) struct FrameAllowance {
     /// The RAM cache's memory limit, in bytes.
     pub(crate) limit: u64,
     /// Delay until the next memory measurement. `None` means to wait until the RAM cache next requests memory.
-    pub(crate) pause: Option<Duration>,
+    pub(crate) next_check_delay: Option<Duration>,
 }
 
 impl MemoryBudget {
     /// Sets the configured memory limit of the RAM cache, and wakes the monitoring thread to apply it.
     pub(crate) fn set(&self, bytes: u64) {
         let mut state = self.state.lock();
-        if std::mem::replace(&mut state.setting, bytes) != bytes {
+        if std::mem::replace(&mut state.configured_limit, bytes) != bytes {
             // Forget the estimate of any unreadable cgroup limit, so that an operator can force a new probe by changing the setting.
-            state.hidden = state.hidden.take().map(|_| HiddenLimit::default());
+            state.hidden_limit = state.hidden_limit.take().map(|_| HiddenLimit::default());
         }
         self.wake(&mut state);
     }
 
     /// The configured memory limit for frames (the RAM cache), in bytes.
     pub(crate) fn setting(&self) -> u64 {
-        self.state.lock().setting
+        self.state.lock().configured_limit
     }
 
-    /// Measures available memory, and returns the new limit for frames (the RAM cache). `resident` returns their current size in bytes.
-    pub(crate) fn update_allowance(&self, resident: impl Fn() -> u64) -> FrameAllowance {
-        let before = resident();
+    /// Measures available memory, and returns the new limit for frames (the RAM cache). `resident_bytes` returns their current size in bytes.
+    pub(crate) fn update_allowance(&self, resident_bytes: impl Fn() -> u64) -> FrameAllowance {
+        let resident_before = resident_bytes();
         let reading = self.system().read();
         // Use the smaller of the sizes before and after the measurement. A frame allocated or freed in between could otherwise count as
         // both resident and available.
-        let after = resident();
+        let resident_after = resident_bytes();
         let mut state = self.state.lock();
-        let pause = self.note_reading(&mut state, reading, before.min(after));
+        let next_check_delay =
+            self.note_reading(&mut state, reading, resident_before.min(resident_after));
         // Stop polling only after two consecutive measurements find the cache empty, because a newly approved frame may not be resident
         // yet.
-        let is_resting = std::mem::replace(&mut state.is_idle, after == 0) && after == 0;
-        match &mut state.hidden {
-            Some(hidden) if is_resting => hidden.free_ballast(),
-            Some(_) if after > 0 => self.probe_hidden_limit(&mut state, after),
+        let is_still_idle =
+            std::mem::replace(&mut state.is_idle, resident_after == 0) && resident_after == 0;
+        match &mut state.hidden_limit {
+            Some(hidden_limit) if is_still_idle => hidden_limit.free_ballast(),
+            Some(_) if resident_after > 0 => self.probe_hidden_limit(&mut state, resident_after),
             _ => {}
         }
-        let limit = state.ceiling().min(state.setting);
-        let pause = match after {
-            0 if is_resting && limit >= state.setting.min(MIN_IDLE_LIMIT_BYTES) => None,
+        let limit = state.ceiling().min(state.configured_limit);
+        let next_check_delay = match resident_after {
+            0 if is_still_idle && limit >= state.configured_limit.min(MIN_IDLE_LIMIT_BYTES) => None,
             0 => Some(MAX_CHECK_INTERVAL),
-            _ => Some(pause),
+            _ => Some(next_check_delay),
         };
-        FrameAllowance { limit, pause }
+        FrameAllowance { limit, next_check_delay }
     }
 
-    /// Asks whether the RAM cache may grow by `bytes` from its current size of `resident` bytes. If so, returns the maximum cache size that
+    /// Asks whether the RAM cache may grow by `bytes` from its current size of `resident_bytes` bytes. If so, returns the maximum cache size that
     /// the available memory allows. Otherwise returns `None`. This usually needs no system call. If a cgroup limit is unreadable, it
     /// usually needs one.
-    pub(crate) fn try_grow(&self, resident: u64, bytes: u64) -> Option<u64> {
+    pub(crate) fn try_grow(&self, resident_bytes: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
-        let is_full = |state: &State| state.hidden.as_ref().is_some_and(HiddenLimit::is_full);
+        let is_full = |state: &State| state.hidden_limit.as_ref().is_some_and(HiddenLimit::is_full);
         let has_slack = |state: &State| {
-            state.estimate.is_none_or(|estimate| state.claimed + bytes <= estimate.slack)
+            state.estimate.is_none_or(|estimate| state.unmeasured_bytes + bytes <= estimate.slack)
         };
         if is_full(&state) {
             return None;
         }
         if std::mem::take(&mut state.is_idle)
-            || state.claimed > 0 && !has_slack(&state)
+            || state.unmeasured_bytes > 0 && !has_slack(&state)
             || !state.is_at_limit
-                && state.hidden.as_mut().is_some_and(|hidden| !hidden.has_ballast())
+                && state
+                    .hidden_limit
+                    .as_mut()
+                    .is_some_and(|hidden_limit| !hidden_limit.has_ballast())
         {
-            self.note_reading(&mut state, self.system().read(), resident);
-            self.probe_hidden_limit(&mut state, resident);
+            self.note_reading(&mut state, self.system().read(), resident_bytes);
+            self.probe_hidden_limit(&mut state, resident_bytes);
             self.wake(&mut state);
         }
         if is_full(&state) || !has_slack(&state) {
             return None;
         }
-        state.claimed += bytes;
-        if state.claimed.is_multiple_of(GROWTH_STEP_BYTES) {
+        state.unmeasured_bytes += bytes;
+        if state.unmeasured_bytes.is_multiple_of(GROWTH_STEP_BYTES) {
             self.wake(&mut state);
         }
-        let lower = |left: u64| left.saturating_sub(bytes / SMALL_READ_WEIGHT);
-        self.for_page_cache.update(Ordering::Relaxed, Ordering::Relaxed, lower);
+        let shrink_reserve = |reserve: u64| reserve.saturating_sub(bytes / SMALL_READ_WEIGHT);
+        self.page_cache_reserve.update(Ordering::Relaxed, Ordering::Relaxed, shrink_reserve);
         Some(state.ceiling())
     }
 
@@ -154,23 +159,25 @@ impl MemoryBudget {
     /// is always `false`.
     pub(crate) fn exceeds_ceiling(&self, bytes: u64) -> bool {
         let state = self.state.lock();
-        let is_unknown = state.hidden.as_ref().is_some_and(HiddenLimit::was_reached);
-        state.setting > 0 && (bytes > state.ceiling() || is_unknown)
+        let hit_hidden_limit = state.hidden_limit.as_ref().is_some_and(HiddenLimit::was_reached);
+        state.configured_limit > 0 && (bytes > state.ceiling() || hit_hidden_limit)
     }
 
     /// Records a page cache miss of `bytes` bytes for a small object. Such misses shift memory from the RAM cache to the page cache.
     pub(crate) fn note_small_miss(&self, bytes: u64) {
-        self.for_page_cache.fetch_add(bytes, Ordering::Relaxed);
+        self.page_cache_reserve.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Probes for a cgroup memory limit that the process cannot read. The probe refills the ballast, a block of memory that the kernel
     /// reclaims when a cgroup is full. If the ballast does not fit although the readable limits have room, a hidden limit has been reached,
-    /// and the RAM cache's limit is lowered. `resident` is the RAM cache's size in bytes.
-    fn probe_hidden_limit(&self, state: &mut State, resident: u64) {
-        let Some(hidden) = state.hidden.as_mut().filter(|_| !state.is_at_limit) else { return };
-        let missing = hidden.restore_ballast();
-        if missing > 0 && !self.system().read().is_ok_and(|reading| reading.is_at_limit) {
-            hidden.cut_back(resident, missing);
+    /// and the RAM cache's limit is lowered. `resident_bytes` is the RAM cache's size in bytes.
+    fn probe_hidden_limit(&self, state: &mut State, resident_bytes: u64) {
+        let Some(hidden_limit) = state.hidden_limit.as_mut().filter(|_| !state.is_at_limit) else {
+            return;
+        };
+        let missing_bytes = hidden_limit.restore_ballast();
+        if missing_bytes > 0 && !self.system().read().is_ok_and(|reading| reading.is_at_limit) {
+            hidden_limit.cut_back(resident_bytes, missing_bytes);
         }
     }
 
@@ -179,23 +186,25 @@ impl MemoryBudget {
         &self,
         state: &mut State,
         reading: io::Result<MemoryReading>,
-        resident: u64,
+        resident_bytes: u64,
     ) -> Duration {
-        state.claimed = 0;
-        let Ok(MemoryReading { rooms, is_hidden, is_at_limit }) = reading else {
+        state.unmeasured_bytes = 0;
+        let Ok(MemoryReading { capacities, has_hidden_cgroup, is_at_limit }) = reading else {
             // The measurement failed, so forbid new allocations until a retry succeeds.
-            state.estimate = Some(Estimate { ceiling: state.ceiling().min(resident), slack: 0 });
+            state.estimate =
+                Some(Estimate { ceiling: state.ceiling().min(resident_bytes), slack: 0 });
             return RETRY_DELAY;
         };
-        let shared = decide::ceiling(resident, &rooms);
-        let slack = decide::slack(&rooms);
-        let max_bytes = shared / 3;
-        let for_page_cache =
-            self.for_page_cache.fetch_min(max_bytes, Ordering::Relaxed).min(max_bytes);
-        state.estimate = Some(Estimate { ceiling: shared - for_page_cache, slack });
+        let total_ceiling = decide::ceiling(resident_bytes, &capacities);
+        let slack = decide::slack(&capacities);
+        let max_reserve = total_ceiling / 3;
+        let page_cache_reserve =
+            self.page_cache_reserve.fetch_min(max_reserve, Ordering::Relaxed).min(max_reserve);
+        state.estimate = Some(Estimate { ceiling: total_ceiling - page_cache_reserve, slack });
         state.is_at_limit = is_at_limit;
-        state.hidden = is_hidden.then(|| state.hidden.take().unwrap_or_default());
-        decide::next_check_delay(slack).min(if is_hidden {
+        state.hidden_limit =
+            has_hidden_cgroup.then(|| state.hidden_limit.take().unwrap_or_default());
+        decide::next_check_delay(slack).min(if has_hidden_cgroup {
             BALLAST_CHECK_INTERVAL
         } else {
             MAX_CHECK_INTERVAL
@@ -203,12 +212,12 @@ impl MemoryBudget {
     }
 
     /// Waits until the next memory measurement is due. Returns `false` on shutdown.
-    pub(crate) fn wait(&self, pause: Option<Duration>) -> bool {
+    pub(crate) fn wait(&self, timeout: Option<Duration>) -> bool {
         let mut state = self.state.lock();
-        let sleeps = |state: &mut State| !state.is_woken && !state.is_stopped;
-        match pause {
-            Some(pause) => drop(self.woken.wait_while_for(&mut state, sleeps, pause)),
-            None => self.woken.wait_while(&mut state, sleeps),
+        let should_wait = |state: &mut State| !state.is_woken && !state.is_stopped;
+        match timeout {
+            Some(timeout) => drop(self.wakeup.wait_while_for(&mut state, should_wait, timeout)),
+            None => self.wakeup.wait_while(&mut state, should_wait),
         }
         state.is_woken = false;
         !state.is_stopped
@@ -217,12 +226,12 @@ impl MemoryBudget {
     /// Makes the current and all later calls of [`Self::wait`] return `false`.
     pub(crate) fn stop(&self) {
         self.state.lock().is_stopped = true;
-        self.woken.notify_all();
+        self.wakeup.notify_all();
     }
 
     fn wake(&self, state: &mut State) {
         state.is_woken = true;
-        self.woken.notify_all();
+        self.wakeup.notify_all();
     }
 
     fn system(&self) -> &SystemMemory {
@@ -232,8 +241,8 @@ impl MemoryBudget {
 
 impl State {
     fn ceiling(&self) -> u64 {
-        let measured = self.hidden.as_ref().map_or(u64::MAX, HiddenLimit::ceiling);
-        self.estimate.map_or(measured, |estimate| estimate.ceiling.min(measured))
+        let hidden_ceiling = self.hidden_limit.as_ref().map_or(u64::MAX, HiddenLimit::ceiling);
+        self.estimate.map_or(hidden_ceiling, |estimate| estimate.ceiling.min(hidden_ceiling))
     }
 }
 
@@ -272,7 +281,7 @@ mod tests {
         let (budget, leave) = budget();
         leave(900);
         assert_eq!(
-            [0, 0].map(|resident| budget.update_allowance(|| resident).pause),
+            [0, 0].map(|resident| budget.update_allowance(|| resident).next_check_delay),
             [Some(MAX_CHECK_INTERVAL), None]
         );
         leave(130);
@@ -314,12 +323,12 @@ mod tests {
         budget.update_allowance(|| 0);
         assert_eq!(
             budget.update_allowance(|| 0),
-            FrameAllowance { limit: 0, pause: Some(MAX_CHECK_INTERVAL) }
+            FrameAllowance { limit: 0, next_check_delay: Some(MAX_CHECK_INTERVAL) }
         );
         budget.set(0);
-        assert_eq!(budget.update_allowance(|| 0).pause, None);
+        assert_eq!(budget.update_allowance(|| 0).next_check_delay, None);
         assert!(
-            budget.update_allowance(|| 2 * MIB).pause.is_some(),
+            budget.update_allowance(|| 2 * MIB).next_check_delay.is_some(),
             "a reader still holds a frame"
         );
         budget.stop();

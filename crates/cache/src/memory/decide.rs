@@ -14,27 +14,36 @@ const MIN_HEADROOM_BYTES: u64 = 64 << 20;
 /// measurements. A larger reserve would only shrink the RAM cache on a large, busy machine.
 const MAX_HEADROOM_BYTES: u64 = 4 << 30;
 
-/// Returns the default memory limit of the RAM cache, for a disk cache of `size` bytes. Under a cgroup limit, the RAM cache may use most of
+/// Returns the default memory limit of the RAM cache, for a disk cache of `cache_size` bytes. Under a cgroup limit, the RAM cache may use most of
 /// that limit, because it is meant for this process. Otherwise it may use only half of the machine's memory, which other processes may
 /// share.
-pub(crate) fn default_memory_limit(size: u64, machine: u64, group_limit: Option<u64>) -> u64 {
-    let max_bytes = group_limit.map_or(machine / 2, |limit| limit.saturating_sub(headroom(limit)));
-    if size > SMALL_CACHE_BYTES { size.min(max_bytes) } else { 0 }
+pub(crate) fn default_memory_limit(
+    cache_size: u64,
+    machine_memory: u64,
+    cgroup_limit: Option<u64>,
+) -> u64 {
+    let max_bytes =
+        cgroup_limit.map_or(machine_memory / 2, |limit| limit.saturating_sub(headroom(limit)));
+    if cache_size > SMALL_CACHE_BYTES { cache_size.min(max_bytes) } else { 0 }
 }
 
-/// Returns the size to which the RAM cache can grow while the machine and each cgroup keep a reserve of free memory. `resident` is the
+/// Returns the size to which the RAM cache can grow while the machine and each cgroup keep a reserve of free memory. `resident_bytes` is the
 /// cache's current size in bytes.
-pub(super) fn ceiling(resident: u64, rooms: &[MemoryRoom]) -> u64 {
-    let of =
-        |room| resident.saturating_add(available_bytes(room)).saturating_sub(headroom(room.limit));
-    rooms.iter().map(of).min().unwrap_or(u64::MAX)
+pub(super) fn ceiling(resident_bytes: u64, capacities: &[MemoryRoom]) -> u64 {
+    let ceiling_of = |capacity| {
+        resident_bytes
+            .saturating_add(available_bytes(capacity))
+            .saturating_sub(headroom(capacity.limit))
+    };
+    capacities.iter().map(ceiling_of).min().unwrap_or(u64::MAX)
 }
 
 /// Returns how many bytes can be allocated before the available memory of the machine or any cgroup falls to half of its reserve
 /// (`headroom`).
-pub(super) fn slack(rooms: &[MemoryRoom]) -> u64 {
-    let of = |room| available_bytes(room).saturating_sub(headroom(room.limit) / 2);
-    rooms.iter().map(of).min().unwrap_or(u64::MAX)
+pub(super) fn slack(capacities: &[MemoryRoom]) -> u64 {
+    let slack_of =
+        |capacity| available_bytes(capacity).saturating_sub(headroom(capacity.limit) / 2);
+    capacities.iter().map(slack_of).min().unwrap_or(u64::MAX)
 }
 
 /// Returns the delay until the next memory measurement. This is the time in which a fast-growing process could allocate `slack` bytes,
@@ -43,8 +52,8 @@ pub(super) fn next_check_delay(slack: u64) -> Duration {
     Duration::from_millis(slack / GROWTH_BYTES_PER_MS).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
 }
 
-fn available_bytes(room: &MemoryRoom) -> u64 {
-    room.available.min(room.limit)
+fn available_bytes(capacity: &MemoryRoom) -> u64 {
+    capacity.available.min(capacity.limit)
 }
 
 fn headroom(limit: u64) -> u64 {

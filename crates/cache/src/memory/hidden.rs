@@ -32,25 +32,37 @@ pub(super) struct HiddenLimit {
 /// The reduction of the RAM cache's limit that was made when the cgroup was last found full.
 #[derive(Debug, Clone, Copy)]
 struct Cutback {
-    at: Instant,
+    reduced_at: Instant,
     /// The RAM cache's limit right after the reduction, in bytes.
-    left: u64,
+    reduced_limit: u64,
     /// The largest size of the RAM cache at which the cgroup was found full, in bytes.
-    peak: u64,
+    peak_bytes: u64,
 }
 
 impl Cutback {
-    /// Computes the reduced limit as `resident - missing - resident / 4`. `resident` is the RAM cache's size, and `missing` is the part of
+    /// Computes the reduced limit as `resident - missing - resident / 4`. `resident_bytes` is the RAM cache's size, and `missing_bytes` is the part of
     /// the ballast (reclaimable probe memory) that did not fit.
-    fn new(last: Option<Self>, resident: u64, missing: u64, at: Instant) -> Self {
-        let peak = last.map_or(resident, |last| last.peak.max(resident));
-        Self { at, left: resident.saturating_sub(missing + resident / 4), peak }
+    fn new(
+        previous: Option<Self>,
+        resident_bytes: u64,
+        missing_bytes: u64,
+        reduced_at: Instant,
+    ) -> Self {
+        let peak_bytes =
+            previous.map_or(resident_bytes, |previous| previous.peak_bytes.max(resident_bytes));
+        Self {
+            reduced_at,
+            reduced_limit: resident_bytes.saturating_sub(missing_bytes + resident_bytes / 4),
+            peak_bytes,
+        }
     }
 
     fn ceiling(self, now: Instant) -> u64 {
-        let rate = (self.peak / REGROWTH_SECONDS).max(MIN_GROWTH_BYTES_PER_SECOND);
-        let grown = rate.saturating_mul(now.saturating_duration_since(self.at).as_secs());
-        Some(self.left.saturating_add(grown))
+        let bytes_per_second =
+            (self.peak_bytes / REGROWTH_SECONDS).max(MIN_GROWTH_BYTES_PER_SECOND);
+        let regrown_bytes = bytes_per_second
+            .saturating_mul(now.saturating_duration_since(self.reduced_at).as_secs());
+        Some(self.reduced_limit.saturating_add(regrown_bytes))
             .filter(|bytes| *bytes >= MIN_USEFUL_BYTES)
             .unwrap_or(0)
     }
@@ -70,7 +82,7 @@ impl HiddenLimit {
     /// Whether the RAM cache must stop allocating. True for one [`BALLAST_CHECK_INTERVAL`] after the cgroup was found full, and while the
     /// RAM cache's limit is zero.
     pub(super) fn is_full(&self) -> bool {
-        self.cutback.is_some_and(|cutback| cutback.at.elapsed() < BALLAST_CHECK_INTERVAL)
+        self.cutback.is_some_and(|cutback| cutback.reduced_at.elapsed() < BALLAST_CHECK_INTERVAL)
             || self.ceiling() == 0
     }
 
@@ -88,19 +100,19 @@ impl HiddenLimit {
         }
         // Refill before concluding that the cgroup is full, because page cache churn also displaces an old ballast. Treat an error as
         // nothing fitting, because growing blindly could get the process killed.
-        let mut missing = || (BALLAST_BYTES - self.refill_ballast().unwrap_or(0)) as u64;
+        let mut refill_shortfall = || (BALLAST_BYTES - self.refill_ballast().unwrap_or(0)) as u64;
         // Confirm a shortfall with a second refill. Proactive reclaim sometimes takes new pages even when no limit is reached.
-        if missing() == 0 { 0 } else { missing() }
+        if refill_shortfall() == 0 { 0 } else { refill_shortfall() }
     }
 
-    /// Lowers the RAM cache's limit after the cgroup was found full. `resident` is the RAM cache's size in bytes. `missing` is the number
+    /// Lowers the RAM cache's limit after the cgroup was found full. `resident_bytes` is the RAM cache's size in bytes. `missing_bytes` is the number
     /// of bytes of ballast (reclaimable probe memory) that did not fit into the cgroup.
-    pub(super) fn cut_back(&mut self, resident: u64, missing: u64) {
-        let cutback = Cutback::new(self.cutback, resident, missing, Instant::now());
+    pub(super) fn cut_back(&mut self, resident_bytes: u64, missing_bytes: u64) {
+        let cutback = Cutback::new(self.cutback, resident_bytes, missing_bytes, Instant::now());
         if self.cutback.replace(cutback).is_none() {
             tracing::warn!(
                 "the cgroup is full, and its limit cannot be read in /sys/fs/cgroup; frames take at most {} MiB for now",
-                cutback.left >> 20
+                cutback.reduced_limit >> 20
             );
         }
     }

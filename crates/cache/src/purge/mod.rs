@@ -54,32 +54,35 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 const RULE_SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Purges objects and counts them, for [`crate::RawDiskCache::purge`].
-pub(crate) async fn purge(purging: &Arc<PurgeContext>, what: Purge) -> Result<Purged, CacheError> {
-    let scope = match what {
+pub(crate) async fn purge(
+    context: &Arc<PurgeContext>,
+    target: Purge,
+) -> Result<Purged, CacheError> {
+    let scope = match target {
         Purge::Key(key) => {
-            let objects = remove::purge_key(purging, key).await?.into();
+            let objects = remove::purge_key(context, key).await?.into();
             return Ok(Purged { objects, complete: true });
         }
-        what => scope_of(what)?,
+        target => scope_of(target)?,
     };
     let tally = Arc::new(PurgeTally::default());
-    let mut counted = tally.counted.subscribe();
-    commit(purging, scope, &tally).await?;
+    let mut counted = tally.is_counted.subscribe();
+    commit(context, scope, &tally).await?;
     let complete = tokio::time::timeout(COUNT_TIMEOUT, counted.wait_for(|done| *done)).await;
     let complete = complete.is_ok_and(|outcome| outcome.is_ok());
     Ok(Purged { objects: tally.objects.load(Ordering::Acquire), complete })
 }
 
-/// Purges the objects that match `what`. Returns once the purge is in effect, without waiting for the objects to be counted.
-pub(crate) async fn start(purging: &Arc<PurgeContext>, what: Purge) -> Result<(), CacheError> {
-    match what {
-        Purge::Key(key) => remove::purge_key(purging, key).await.map(drop),
-        what => commit(purging, scope_of(what)?, &Arc::default()).await,
+/// Purges the objects that match `target`. Returns once the purge is in effect, without waiting for the objects to be counted.
+pub(crate) async fn start(context: &Arc<PurgeContext>, target: Purge) -> Result<(), CacheError> {
+    match target {
+        Purge::Key(key) => remove::purge_key(context, key).await.map(drop),
+        target => commit(context, scope_of(target)?, &Arc::default()).await,
     }
 }
 
-fn scope_of(what: Purge) -> Result<RuleScope, CacheError> {
-    Ok(match what {
+fn scope_of(target: Purge) -> Result<RuleScope, CacheError> {
+    Ok(match target {
         // Callers never pass `Purge::Key`, because they remove a single key's object directly, without a rule.
         Purge::Key(key) | Purge::Prefix(key) => RuleScope::Prefix(validate_scope_text(&key)?),
         Purge::Tag(tag) => RuleScope::Tag(validate_scope_text(&tag)?),
@@ -95,22 +98,22 @@ fn validate_scope_text(text: &str) -> Result<Box<str>, CacheError> {
 /// Persists and applies a rule that purges all objects in `scope`. Waits while the rule table is full, up to a timeout. The background
 /// sweep later counts the removed objects in `tally`.
 async fn commit(
-    purging: &Arc<PurgeContext>,
+    context: &Arc<PurgeContext>,
     scope: RuleScope,
     tally: &Arc<PurgeTally>,
 ) -> Result<(), CacheError> {
     let deadline = tokio::time::Instant::now() + RULE_SLOT_TIMEOUT;
-    let attempt = overdue::PurgeAttempt::purge(purging, PurgeTarget::Scope(scope.clone()));
+    let attempt = overdue::PurgeAttempt::purge(context, PurgeTarget::Scope(scope.clone()));
     loop {
-        let room = purging.catalog.rules.slot_freed();
+        let slot_freed = context.catalog.rules.slot_freed();
         let rule = PurgeRule { generation: 0, scope: scope.clone() };
         let change = IndexChange::Purge { rule, tally: tally.clone() };
-        if purging.committer.commit(change, None).await?.applied {
+        if context.committer.commit(change, None).await?.applied {
             attempt.disarm();
             return Ok(());
         }
-        purging.committer.journal.request_checkpoint();
-        if tokio::time::timeout_at(deadline, room).await.is_err() {
+        context.committer.journal.request_checkpoint();
+        if tokio::time::timeout_at(deadline, slot_freed).await.is_err() {
             return Err(CacheError::TooManyPurges { limit: MAX_RULES });
         }
     }

@@ -8,18 +8,18 @@ use crate::state::rules::MAX_RULES;
 /// A guard for a removal or purge in progress. If an error or cancellation drops the guard before [`Self::disarm`], the purge becomes
 /// overdue: its objects are hidden, and the purge is retried with each commit.
 pub(super) struct PurgeAttempt<'a> {
-    purging: &'a PurgeContext,
+    context: &'a PurgeContext,
     target: Option<PurgeTarget>,
     covers_uploads: bool,
 }
 
 impl<'a> PurgeAttempt<'a> {
-    pub(super) fn removal(purging: &'a PurgeContext, target: PurgeTarget) -> Self {
-        Self { purging, target: Some(target), covers_uploads: false }
+    pub(super) fn removal(context: &'a PurgeContext, target: PurgeTarget) -> Self {
+        Self { context, target: Some(target), covers_uploads: false }
     }
 
-    pub(super) fn purge(purging: &'a PurgeContext, target: PurgeTarget) -> Self {
-        Self { purging, target: Some(target), covers_uploads: true }
+    pub(super) fn purge(context: &'a PurgeContext, target: PurgeTarget) -> Self {
+        Self { context, target: Some(target), covers_uploads: true }
     }
 
     /// Disarms the guard. Call it once the removal or purge has been applied, or its precondition has failed.
@@ -31,7 +31,7 @@ impl<'a> PurgeAttempt<'a> {
 impl Drop for PurgeAttempt<'_> {
     fn drop(&mut self) {
         let Some(target) = self.target.take() else { return };
-        let catalog = &self.purging.catalog;
+        let catalog = &self.context.catalog;
         let mut is_present = false;
         if let PurgeTarget::Key { hash, .. } = target {
             if self.covers_uploads {
@@ -44,14 +44,14 @@ impl Drop for PurgeAttempt<'_> {
 }
 
 /// Retries the overdue (failed or cancelled) purges by forcing commits until none is left. Fails if a commit makes no progress.
-pub(crate) async fn retry_all(purging: &PurgeContext) -> Result<(), CacheError> {
-    let rules = &purging.catalog.rules;
-    let mut left = rules.count_overdue();
-    while left > 0 {
+pub(crate) async fn retry_all(context: &PurgeContext) -> Result<(), CacheError> {
+    let rules = &context.catalog.rules;
+    let mut remaining = rules.count_overdue();
+    while remaining > 0 {
         // Commit a no-op change, because every commit also retries the overdue purges.
-        purging.committer.commit(IndexChange::DropParts(Vec::new()), None).await?;
-        let before = std::mem::replace(&mut left, rules.count_overdue());
-        if left >= before {
+        context.committer.commit(IndexChange::DropParts(Vec::new()), None).await?;
+        let previous_count = std::mem::replace(&mut remaining, rules.count_overdue());
+        if remaining >= previous_count {
             return Err(CacheError::TooManyPurges { limit: MAX_RULES });
         }
     }
@@ -61,17 +61,17 @@ pub(crate) async fn retry_all(purging: &PurgeContext) -> Result<(), CacheError> 
 /// Completes any overdue (failed or cancelled) purges that match `key` or `tags`, so that they cannot remove the object that is about to be
 /// written.
 pub(crate) async fn retry_matching(
-    purging: &PurgeContext,
+    context: &PurgeContext,
     key: &str,
     tags: &[String],
 ) -> Result<(), CacheError> {
-    let catalog = &purging.catalog;
+    let catalog = &context.catalog;
     let is_covered = || catalog.rules.is_overdue_for(catalog.hash(key), key, tags);
     if !is_covered() {
         return Ok(());
     }
-    let settled = retry_all(purging).await;
-    if is_covered() { settled } else { Ok(()) }
+    let retry_result = retry_all(context).await;
+    if is_covered() { retry_result } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -15,14 +15,14 @@ impl<'a> ScopeIndex<'a> {
     pub(super) fn from_rules(rules: impl Iterator<Item = &'a PurgeRule>) -> Self {
         let mut scopes = Self::default();
         for rule in rules {
-            let newest = match &rule.scope {
+            let latest_generation = match &rule.scope {
                 RuleScope::Prefix(prefix) => {
                     scopes.prefix_lens.insert(prefix.len());
                     scopes.prefixes.entry(prefix).or_default()
                 }
                 RuleScope::Tag(tag) => scopes.tags.entry(tag).or_default(),
             };
-            *newest = rule.generation.max(*newest);
+            *latest_generation = rule.generation.max(*latest_generation);
         }
         scopes
     }
@@ -33,7 +33,7 @@ impl<'a> ScopeIndex<'a> {
         let prefixes = self.prefix_lens.range(..=key.len()).filter_map(|len| key.get(..*len));
         let by_prefix = prefixes.filter_map(|prefix| self.prefixes.get(prefix));
         let by_tag = tags.iter().filter_map(|tag| self.tags.get(tag));
-        by_prefix.chain(by_tag).any(|purged| generation < *purged)
+        by_prefix.chain(by_tag).any(|purge_generation| generation < *purge_generation)
     }
 }
 

@@ -21,33 +21,39 @@ const SWEEP_BATCH: usize = 256;
 const SCAN_DELAY_FACTOR: u32 = 100;
 
 /// Runs the background thread that removes purged objects from the index, until [`PurgeRules::stop`] is called.
-pub(crate) fn run(purging: &Arc<PurgeContext>) {
-    let rules = &purging.catalog.rules;
-    let mut rested = Instant::now();
+pub(crate) fn run(context: &Arc<PurgeContext>) {
+    let rules = &context.catalog.rules;
+    let mut next_scan_at = Instant::now();
     while rules.wait() {
-        let is_counted = remove_by_key_index(purging);
-        let is_due = rules.is_filling_up() || Instant::now() >= rested;
+        let is_counted = remove_by_key_index(context);
+        let is_due = rules.is_filling_up() || Instant::now() >= next_scan_at;
         if !is_counted || is_due && !rules.sweepable_rules().is_empty() {
-            let began = Instant::now();
-            remove_by_walk(purging);
-            rested = Instant::now() + began.elapsed() * SCAN_DELAY_FACTOR;
+            let started_at = Instant::now();
+            remove_by_walk(context);
+            next_scan_at = Instant::now() + started_at.elapsed() * SCAN_DELAY_FACTOR;
         }
         if rules.is_filling_up() && !rules.swept_generations().is_empty() {
-            purging.committer.journal.request_checkpoint();
+            context.committer.journal.request_checkpoint();
         }
     }
 }
 
 /// Uses the key index to find, remove and count the objects that match new purge rules. Returns `false` if a rule needs a full scan
 /// instead. That happens if the key index is incomplete, or if the rule matches too many keys.
-fn remove_by_key_index(purging: &Arc<PurgeContext>) -> bool {
-    let index = &purging.catalog.index;
+fn remove_by_key_index(context: &Arc<PurgeContext>) -> bool {
+    let index = &context.catalog.index;
     let mut is_counted = true;
-    for live in
-        purging.catalog.rules.unswept_rules().iter().filter(|live| !*live.tally.counted.borrow())
+    for live_rule in context
+        .catalog
+        .rules
+        .unswept_rules()
+        .iter()
+        .filter(|live_rule| !*live_rule.tally.is_counted.borrow())
     {
-        let few = index.client_objects() / 4;
-        let Some(hashes) = names::hashes_in_scope(&purging.listing, &live.rule.scope, few) else {
+        let max_matches = index.client_objects() / 4;
+        let Some(hashes) =
+            names::hashes_in_scope(&context.listing, &live_rule.rule.scope, max_matches)
+        else {
             is_counted = false;
             continue;
         };
@@ -56,11 +62,9 @@ fn remove_by_key_index(purging: &Arc<PurgeContext>) -> bool {
         // Sort by position in the file, so that neighbouring headers are read together.
         entries.sort_unstable_by_key(|(_, location)| location.unit());
         entries.dedup();
-        let mut removal = RemovalBatch::new(purging);
-        if entries.into_iter().all(|(hash, location)| removal.add(hash, location))
-            && removal.finish()
-        {
-            live.tally.counted.send_replace(true);
+        let mut batch = RemovalBatch::new(context);
+        if entries.into_iter().all(|(hash, location)| batch.add(hash, location)) && batch.finish() {
+            live_rule.tally.is_counted.send_replace(true);
         }
     }
     is_counted
@@ -68,105 +72,115 @@ fn remove_by_key_index(purging: &Arc<PurgeContext>) -> bool {
 
 /// Scans all objects and removes those that match a purge rule. After a complete scan, marks each rule as finished, unless an upload that
 /// began before the purge could still add a matching object.
-fn remove_by_walk(purging: &Arc<PurgeContext>) {
-    let rules = &purging.catalog.rules;
-    let provable = rules.sweepable_rules();
+fn remove_by_walk(context: &Arc<PurgeContext>) {
+    let rules = &context.catalog.rules;
+    let sweepable_rules = rules.sweepable_rules();
     let mut generation = rules.generation();
-    let present = rules.unswept_rules();
-    let scopes = ScopeIndex::from_rules(present.iter().map(|live| &live.rule));
-    let mut removal = RemovalBatch::new(purging);
-    let walked = walk(&purging.reads, |header| {
+    let unswept_rules = rules.unswept_rules();
+    let scopes = ScopeIndex::from_rules(unswept_rules.iter().map(|live_rule| &live_rule.rule));
+    let mut batch = RemovalBatch::new(context);
+    let scan_result = walk(&context.reads, |header| {
         // Handle any purge that arrived during this long scan right away, because its caller is waiting for the object count.
         if generation != rules.generation() {
             generation = rules.generation();
-            remove_by_key_index(purging);
+            remove_by_key_index(context);
         }
         if scopes.covers(header.generation, header.key, &header.tags) {
-            removal.add(header.hash, header.location)
+            batch.add(header.hash, header.location)
         } else {
             !rules.is_stopped()
         }
     });
-    let is_whole = walked.inspect_err(WalkError::log).is_ok();
-    if removal.finish() && is_whole {
-        PurgeRules::mark_swept(&provable);
-        for live in &present {
-            live.tally.counted.send_replace(true);
+    let is_complete = scan_result.inspect_err(WalkError::log).is_ok();
+    if batch.finish() && is_complete {
+        PurgeRules::mark_swept(&sweepable_rules);
+        for live_rule in &unswept_rules {
+            live_rule.tally.is_counted.send_replace(true);
         }
     }
 }
 
 /// Removes purged objects in batches.
 struct RemovalBatch<'a> {
-    purging: &'a Arc<PurgeContext>,
-    found: Vec<Covered>,
+    context: &'a Arc<PurgeContext>,
+    queued_objects: Vec<Covered>,
     /// Whether a read or commit failed, so that a purged object may remain in the index.
-    failed: bool,
+    has_failed: bool,
 }
 
 impl<'a> RemovalBatch<'a> {
-    fn new(purging: &'a Arc<PurgeContext>) -> Self {
-        Self { purging, found: Vec::new(), failed: false }
+    fn new(context: &'a Arc<PurgeContext>) -> Self {
+        Self { context, queued_objects: Vec::new(), has_failed: false }
     }
 
     /// Queues an object for removal if it matches a purge rule. Returns `false` on shutdown.
     fn add(&mut self, hash: u64, location: Location) -> bool {
         self.queue_if_purged(hash, location);
-        if self.found.len() >= SWEEP_BATCH {
+        if self.queued_objects.len() >= SWEEP_BATCH {
             self.commit();
         }
-        !self.purging.catalog.rules.is_stopped()
+        !self.context.catalog.rules.is_stopped()
     }
 
     fn queue_if_purged(&mut self, hash: u64, location: Location) {
-        let catalog = &self.purging.catalog;
-        let Some(object) = Object::pin_latest(&self.purging.reads, hash, location) else {
-            self.failed |= !catalog.is_gone(hash, location);
+        let catalog = &self.context.catalog;
+        let Some(object) = Object::pin_latest(&self.context.reads, hash, location) else {
+            self.has_failed |= !catalog.is_gone(hash, location);
             return;
         };
-        if let Some(live) = catalog.rules.covering_rule(object.description()) {
-            let listed = object.description().is_listed(catalog.clock.now_ms());
-            self.found.push(Covered { live, hash, location: object.location(), listed });
+        if let Some(live_rule) = catalog.rules.covering_rule(object.description()) {
+            let is_listed = object.description().is_listed(catalog.clock.now_ms());
+            self.queued_objects.push(Covered {
+                live_rule,
+                hash,
+                location: object.location(),
+                is_listed,
+            });
         }
     }
 
     /// Commits the last batch. Returns `true` if every purged object passed to [`Self::add`] was removed from the index.
     fn finish(mut self) -> bool {
         self.commit();
-        !self.failed
+        !self.has_failed
     }
 
     /// Commits the queued removals, in order with all other index changes. An object that has moved in the meantime is looked up again.
     fn commit(&mut self) {
-        let PurgeContext { catalog, committer, .. } = &**self.purging;
+        let PurgeContext { catalog, committer, .. } = &**self.context;
         // Wait for the cleanup of orphaned body parts to catch up, because each large object removed here adds to its backlog.
         catalog.orphans.wait_while_backlogged();
-        while !self.found.is_empty() {
-            let hand_in = |covered: Covered| {
-                let current = ExpectedExtent::Is(Some(covered.location));
-                let change =
-                    IndexChange::Remove { hash: covered.hash, current, why: RemovalCause::Swept };
-                let (reply, answer) = tokio::sync::oneshot::channel();
-                // The error can be ignored here: if the committer has stopped, `answer` also yields an error.
-                drop(committer.submit(change, None, reply));
-                (covered, answer)
+        while !self.queued_objects.is_empty() {
+            let submit = |object: Covered| {
+                let expected_extent = ExpectedExtent::Is(Some(object.location));
+                let change = IndexChange::Remove {
+                    hash: object.hash,
+                    current: expected_extent,
+                    why: RemovalCause::Swept,
+                };
+                let (reply_sender, reply_receiver) = tokio::sync::oneshot::channel();
+                // The error can be ignored here: if the committer has stopped, `reply_receiver` also yields an error.
+                drop(committer.submit(change, None, reply_sender));
+                (object, reply_receiver)
             };
-            for (covered, answer) in self.found.drain(..).map(hand_in).collect::<Vec<_>>() {
-                match answer.blocking_recv() {
+            for (object, reply_receiver) in
+                self.queued_objects.drain(..).map(submit).collect::<Vec<_>>()
+            {
+                match reply_receiver.blocking_recv() {
                     Ok(Ok(committed)) if committed.applied => {
-                        covered
-                            .live
+                        object
+                            .live_rule
                             .tally
                             .objects
-                            .fetch_add(covered.listed.into(), Ordering::AcqRel);
-                        catalog.counters.purged.add(covered.listed.into());
+                            .fetch_add(object.is_listed.into(), Ordering::AcqRel);
+                        catalog.counters.purged.add(object.is_listed.into());
                     }
                     Ok(Ok(_)) => {
-                        if let Some(moved) = catalog.index.find(covered.hash) {
-                            self.queue_if_purged(covered.hash, moved);
+                        if let Some(new_location) = catalog.index.find(object.hash) {
+                            self.queue_if_purged(object.hash, new_location);
                         }
                     }
-                    _ => self.failed = true,
+                    _ => self.has_failed = true,
                 }
             }
         }
@@ -174,10 +188,10 @@ impl<'a> RemovalBatch<'a> {
 }
 
 struct Covered {
-    live: Arc<LiveRule>,
+    live_rule: Arc<LiveRule>,
     hash: u64,
     location: Location,
-    listed: bool,
+    is_listed: bool,
 }
 
 #[cfg(test)]
@@ -199,7 +213,7 @@ mod tests {
         let engine = cache.engine();
         let named = || names::sorted_keys(&engine.listing, "p/", None, 9);
         straightway_testing::wait_until("sorted keys", || named().is_some());
-        engine.listing.keys.forget_all();
+        engine.listing.key_index.forget_all();
         assert_eq!(named(), Some(Vec::new()));
 
         cache.purge(Purge::Prefix("p/".into())).await.expect("purged");

@@ -12,26 +12,30 @@ use crate::state::description::WINDOW_BYTES;
 const RUN_WINDOWS: u64 = 4;
 
 impl Object {
-    /// Starts prefetching the beginning of `rest`, the body range that the caller has yet to send. Does not wait. Returns the offset at
-    /// which the prefetch ends; pass that as `until` to the next call, and 0 to the first.
+    /// Starts prefetching the beginning of `remaining`, the body range that the caller has yet to send. Does not wait. Returns the offset at
+    /// which the prefetch ends; pass that as `prefetched_to` to the next call, and 0 to the first.
     ///
     /// Already verified ranges are assumed to be still in memory and are skipped, because checking costs a system call. Set `is_cold` to
     /// prefetch them too.
     #[doc(hidden)]
-    pub fn read_ahead(&self, rest: &Range<u64>, until: u64, is_cold: bool) -> u64 {
-        let mut until = if (rest.start..=rest.end).contains(&until) { until } else { rest.start };
-        if let Some(divided) = self.framed_layout() {
-            return self.read_windows_ahead(divided, rest, until);
+    pub fn read_ahead(&self, remaining: &Range<u64>, prefetched_to: u64, is_cold: bool) -> u64 {
+        let mut prefetched_to = if (remaining.start..=remaining.end).contains(&prefetched_to) {
+            prefetched_to
+        } else {
+            remaining.start
+        };
+        if let Some(layout) = self.framed_layout() {
+            return self.read_windows_ahead(layout, remaining, prefetched_to);
         }
-        let end = rest.end.min(self.len()).min(rest.start + RUN_WINDOWS * WINDOW_BYTES);
-        while until < end {
-            let run = self.first_run(&(until..rest.end));
-            until = run.end;
+        let end = remaining.end.min(self.len()).min(remaining.start + RUN_WINDOWS * WINDOW_BYTES);
+        while prefetched_to < end {
+            let run = self.first_run(&(prefetched_to..remaining.end));
+            prefetched_to = run.end;
             if is_cold || !self.is_verified(run.clone()) {
                 self.prefetch(run);
             }
         }
-        until
+        prefetched_to
     }
 
     /// Reads and verifies `range` in batches of a few MiB, skipping each batch for which `is_done` returns `true`.
@@ -40,7 +44,7 @@ impl Object {
         mut range: Range<u64>,
         is_done: impl Fn(&Range<u64>) -> bool,
     ) -> Result<(), CacheError> {
-        let mut under_way = None;
+        let mut running_job = None;
         while !range.is_empty() {
             let run = self.first_run(&range);
             range.start = run.end;
@@ -48,19 +52,19 @@ impl Object {
                 continue;
             }
             let object = self.clone();
-            let job = self.reads().disk.blocking.run(move || object.prepare_blocking(&run));
-            if let Some(previous) = under_way.replace(job) {
+            let job = self.reads().disk.blocking_pool.run(move || object.prepare_blocking(&run));
+            if let Some(previous) = running_job.replace(job) {
                 previous.await.ok_or(CacheError::Closed)??;
             }
         }
-        match under_way {
+        match running_job {
             Some(last) => last.await.ok_or(CacheError::Closed)?,
             None => Ok(()),
         }
     }
 
     fn first_run(&self, range: &Range<u64>) -> Range<u64> {
-        let end = (0..RUN_WINDOWS).fold(range.start, |at, _| self.window_at(at).end);
+        let end = (0..RUN_WINDOWS).fold(range.start, |offset, _| self.window_at(offset).end);
         range.start..end.min(range.end)
     }
 }

@@ -23,9 +23,9 @@ impl Object {
     /// page-aligned.
     pub fn bytes(&self) -> Option<Bytes> {
         self.lend();
-        if let Some(divided) = self.divided() {
-            if divided.part_count(self.len()) > 1 {
-                return self.joined_bytes(divided);
+        if let Some(layout) = self.divided() {
+            if layout.part_count(self.len()) > 1 {
+                return self.joined_bytes(layout);
             }
             return self.slice(0..self.len());
         }
@@ -34,20 +34,20 @@ impl Object {
         if len == 0 {
             return Some(Bytes::new());
         }
-        let slice = file.slice(self.0.description.body, len)?;
+        let slice = file.slice(self.0.description.body_offset, len)?;
         Some(self.wrap_pinned(slice))
     }
 
-    /// Returns the body range from offset `at` to the end of its *window*: a piece of up to about 1 MiB that is contiguous in the file and
+    /// Returns the body range from offset `offset` to the end of its *window*: a piece of up to about 1 MiB that is contiguous in the file and
     /// is verified as a unit. The range is empty at the end of the body.
-    pub fn window_at(&self, at: u64) -> Range<u64> {
+    pub fn window_at(&self, offset: u64) -> Range<u64> {
         let len = self.len();
         let end = match self.divided() {
-            _ if at >= len => at,
-            Some(divided) => divided.part_range(divided.part_at(at, len), len).end,
-            None => ((at / WINDOW_BYTES + 1) * WINDOW_BYTES).min(len),
+            _ if offset >= len => offset,
+            Some(layout) => layout.part_range(layout.part_at(offset, len), len).end,
+            None => ((offset / WINDOW_BYTES + 1) * WINDOW_BYTES).min(len),
         };
-        at..end
+        offset..end
     }
 
     /// Returns `range` as a slice of the memory-mapped file. The slice pins the object. Returns `None` if the file is not mapped, or if
@@ -61,7 +61,7 @@ impl Object {
     /// mapped.
     pub fn slices(&self) -> Option<Slices> {
         let file = self.0.reads.disk.mapped_file()?.full_slice()?;
-        Some(Slices { object: self.clone(), file: self.wrap_pinned(file) })
+        Some(Slices { object: self.clone(), file_mapping: self.wrap_pinned(file) })
     }
 
     /// Whether `range` is verified and in memory, so that sending it now neither blocks nor risks corrupt bytes. If the OS does not report
@@ -69,7 +69,7 @@ impl Object {
     pub fn is_ready(&self, range: Range<u64>) -> bool {
         self.check_range(&range).is_ok()
             && match self.divided() {
-                Some(divided) => self.are_parts_ready(divided, &range),
+                Some(layout) => self.are_parts_ready(layout, &range),
                 None if self.0.is_ready(&range) => {
                     self.0.reads.note_sendable(self.0.to_file_range(&range));
                     true
@@ -81,25 +81,31 @@ impl Object {
     /// Whether the checksums of `range` have been verified since the cache was opened. The bytes may since have left memory and been
     /// corrupted on disk, so check [`Self::is_ready`] before sending them.
     pub fn is_verified(&self, range: Range<u64>) -> bool {
-        if let Some(divided) = self.divided() {
-            return self.are_parts_verified(divided, &range);
+        if let Some(layout) = self.divided() {
+            return self.are_parts_verified(layout, &range);
         }
         self.0.was_verified(&range)
     }
 
-    /// Whether the file range `part` has stayed in memory since it was verified, so that sending it neither blocks nor risks corrupt bytes.
+    /// Whether the file range `file_range` has stayed in memory since it was verified, so that sending it neither blocks nor risks corrupt bytes.
     /// Check right before sending, because the OS may evict pages at any time. Makes a system call.
     ///
     /// If the OS does not report page evictions, this checks only that the range is in memory now.
-    pub fn is_in_memory(&self, part: FileRange) -> bool {
+    pub fn is_in_memory(&self, file_range: FileRange) -> bool {
         let reads = self.reads();
         match reads.disk.mapped_file().filter(|_| !reads.tracks_pages()) {
-            Some(file) => reads.joined.resolve(part).is_none_or(|part| file.is_resident(part)),
-            None => reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part)),
+            Some(file) => reads
+                .joined_maps
+                .resolve(file_range)
+                .is_none_or(|file_range| file.is_resident(file_range)),
+            None => reads
+                .joined_maps
+                .resolve(file_range)
+                .is_some_and(|file_range| reads.is_sendable(file_range)),
         }
     }
 
-    /// Reads `part`, a range of the cache file, into memory on a blocking thread. If the range's owner is known, also verifies the
+    /// Reads `file_range`, a range of the cache file, into memory on a blocking thread. If the range's owner is known, also verifies the
     /// checksums again. The known owners are this object and any object that has handed out a slice through [`Self::bytes`] or
     /// [`Self::slice`].
     ///
@@ -107,14 +113,15 @@ impl Object {
     /// As for [`Self::prepare`].
     pub fn page_in(
         &self,
-        part: FileRange,
+        file_range: FileRange,
     ) -> impl Future<Output = Result<(), CacheError>> + Send + use<> {
         let object = self.clone();
-        let job = self.0.reads.disk.blocking.run(move || {
-            let part = object.reads().joined.resolve(part).ok_or(CacheError::Closed)?;
-            match object.reads().owner_of(Some(&object), part) {
-                Some(owner) => owner.page_in_blocking(part),
-                None => object.0.page_in_unverified(part),
+        let job = self.0.reads.disk.blocking_pool.run(move || {
+            let file_range =
+                object.reads().joined_maps.resolve(file_range).ok_or(CacheError::Closed)?;
+            match object.reads().owner_of(Some(&object), file_range) {
+                Some(owner) => owner.page_in_blocking(file_range),
+                None => object.0.page_in_unverified(file_range),
             }
         });
         async move { job.await.ok_or(CacheError::Closed)? }
@@ -128,7 +135,7 @@ impl Object {
     pub async fn prepare(&self, range: Range<u64>) -> Result<(), CacheError> {
         self.check_range(&range)?;
         match self.divided() {
-            Some(divided) => self.prepare_parts(divided, range).await,
+            Some(layout) => self.prepare_parts(layout, range).await,
             None => self.prepare_inline(range).await,
         }
     }
@@ -140,15 +147,15 @@ impl Object {
     /// As for [`Self::prepare`].
     #[doc(hidden)]
     pub async fn verify_ahead(&self) -> Result<(), CacheError> {
-        if self.len() <= self.reads().verify_ahead { self.verify().await } else { Ok(()) }
+        if self.len() <= self.reads().verify_ahead_bytes { self.verify().await } else { Ok(()) }
     }
 
     /// Verifies the checksums of all body ranges not yet verified since the cache was opened. A second call returns immediately even if the
     /// OS has evicted the pages, so senders must check [`Self::is_in_memory`].
     pub(crate) async fn verify(&self) -> Result<(), CacheError> {
         match self.divided() {
-            Some(divided) if self.is_framed() => self.verify_framed(divided).await,
-            Some(divided) => self.verify_parts(divided).await,
+            Some(layout) if self.is_framed() => self.verify_framed(layout).await,
+            Some(layout) => self.verify_parts(layout).await,
             None => self.verify_inline().await,
         }
     }
@@ -160,8 +167,8 @@ impl Object {
     /// instead of a copy.
     pub async fn read(&self, range: Range<u64>, reason: Reason) -> Result<Bytes, CacheError> {
         match self.divided() {
-            Some(divided) if self.is_framed() => self.read_framed(divided, range, reason).await,
-            Some(divided) => self.read_parts(divided, range, reason).await,
+            Some(layout) if self.is_framed() => self.read_framed(layout, range, reason).await,
+            Some(layout) => self.read_parts(layout, range, reason).await,
             None => self.read_inline(range, reason).await,
         }
     }
@@ -180,63 +187,63 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
         match self.divided() {
-            Some(divided) => self.fill_from_parts(divided, range, buffer),
+            Some(layout) => self.fill_from_parts(layout, range, buffer),
             None => self.fill_inline_blocking(buffer, range),
         }
     }
 
     /// Starts reading `range` into memory in the background. Does not wait, and may do nothing if the I/O threads are busy.
     pub fn prefetch(&self, range: Range<u64>) {
-        if let Some(divided) = self.framed_layout() {
-            self.read_windows_ahead(divided, &range, range.start);
+        if let Some(layout) = self.framed_layout() {
+            self.read_windows_ahead(layout, &range, range.start);
             return;
         }
         if self.check_range(&range).is_err() || self.is_ready(range.clone()) {
             return;
         }
         let object = self.clone();
-        self.0.reads.disk.blocking.try_run(move || drop(object.prepare_blocking(&range)));
+        self.0.reads.disk.blocking_pool.try_run(move || drop(object.prepare_blocking(&range)));
     }
 
     /// Reads `range` of the body into memory, and verifies its checksums. Blocks.
     pub(crate) fn prepare_blocking(&self, range: &Range<u64>) -> Result<(), CacheError> {
         match self.divided() {
-            Some(divided) => self.prepare_parts_blocking(divided, range),
+            Some(layout) => self.prepare_parts_blocking(layout, range),
             None => self.0.load_and_verify(range),
         }
     }
 
     /// Reads the file range `part` into memory, and verifies its checksums. The range must be within this object's body. Blocks.
     pub(crate) fn page_in_blocking(&self, part: FileRange) -> Result<(), CacheError> {
-        let of_part = self.open_part_containing(part)?;
-        let pinned = of_part.as_ref().map_or(&self.0, |part| &part.0);
-        let read = pinned.load_and_verify(&pinned.to_body_range(part).ok_or(CacheError::Closed)?);
-        if of_part.is_some()
-            && let Err(error) = &read
+        let part_object = self.open_part_containing(part)?;
+        let extent = part_object.as_ref().map_or(&self.0, |part| &part.0);
+        let result = extent.load_and_verify(&extent.to_body_range(part).ok_or(CacheError::Closed)?);
+        if part_object.is_some()
+            && let Err(error) = &result
             && self.reads().should_drop_object(error, Some(&self.meta().key))
         {
             // Remove the whole object, because one of its parts is damaged.
             self.remove_and_stop_readers(Removal::Corrupt);
         }
-        read
+        result
     }
 
-    /// Returns a verified copy of the file range `place`, which must be within this object's body. Blocks.
-    pub(crate) fn copy_file_range(&self, place: FileRange) -> Result<Bytes, CacheError> {
-        let part = self.open_part_containing(place)?;
+    /// Returns a verified copy of the file range `file_range`, which must be within this object's body. Blocks.
+    pub(crate) fn copy_file_range(&self, file_range: FileRange) -> Result<Bytes, CacheError> {
+        let part = self.open_part_containing(file_range)?;
         let extent = part.as_ref().unwrap_or(self);
-        extent.read_blocking(&extent.0.to_body_range(place).ok_or(CacheError::Closed)?)
+        extent.read_blocking(&extent.0.to_body_range(file_range).ok_or(CacheError::Closed)?)
     }
 
-    /// Verifies the whole body, reading from disk if needed. Calls `go_on` with the byte count after each step of up to 1 MiB, and stops
+    /// Verifies the whole body, reading from disk if needed. Calls `should_continue` with the byte count after each step of up to 1 MiB, and stops
     /// early if it returns `false`. Blocks.
     pub(crate) fn verify_blocking(
         &self,
-        go_on: &mut dyn FnMut(u64) -> bool,
+        should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
-        if let Some(divided) = self.divided() {
-            return self.verify_parts_blocking(divided, go_on);
+        if let Some(layout) = self.divided() {
+            return self.verify_parts_blocking(layout, should_continue);
         }
-        self.verify_inline_blocking(go_on)
+        self.verify_inline_blocking(should_continue)
     }
 }

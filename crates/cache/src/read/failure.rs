@@ -11,7 +11,7 @@ use crate::read::side::ReadSide;
 const READING_BAD_SECTOR: &str = "reading a bad sector";
 
 impl ReadSide {
-    /// Calls `read`. If it fails, tests the disk by reading the superblock, and retries once if the disk works. `what` names the operation
+    /// Calls `read`. If it fails, tests the disk by reading the superblock, and retries once if the disk works. `operation` names the operation
     /// in the error. Blocks.
     ///
     /// # Errors
@@ -19,7 +19,7 @@ impl ReadSide {
     /// failure may be temporary.
     pub(super) fn read_with_retry<T>(
         &self,
-        what: &'static str,
+        operation: &'static str,
         mut read: impl FnMut() -> io::Result<T>,
     ) -> Result<T, CacheError> {
         let source = match read() {
@@ -37,8 +37,8 @@ impl ReadSide {
         };
         self.catalog.counters.inconclusive_reads.add(u64::from(!is_bad_sector));
         let has_keeps = self.catalog.keep_table().is_some();
-        let what = if is_bad_sector && has_keeps { READING_BAD_SECTOR } else { what };
-        Err(CacheError::Io { what, path: self.disk.path.clone(), source })
+        let operation = if is_bad_sector && has_keeps { READING_BAD_SECTOR } else { operation };
+        Err(CacheError::Io { what: operation, path: self.disk.path.clone(), source })
     }
 
     /// Whether a read error should remove the object from the cache. Corruption and bad sectors always remove it. Other I/O errors remove

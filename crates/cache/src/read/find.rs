@@ -17,47 +17,50 @@ use crate::state::description::Description;
 impl Object {
     /// Records a hit for the eviction policy: increments the object's use counter, and updates the last-hit time of its segments.
     pub(super) fn note_use(&self) {
-        let PinnedExtent { reads, description, location, leader, since, hold, .. } = &*self.0;
+        let PinnedExtent {
+            reads, description, location, first_region, pinned_at, part_pins, ..
+        } = &*self.0;
         reads.catalog.index.touch(description.hash, *location);
         let last_hits = &reads.catalog.segments.last_hits;
         // Record the hit only on segments that hold body bytes. A hit on bare metadata says nothing about the segment's other objects, and
         // such metadata is also read when other objects are stored.
-        match hold {
-            Some(hold) => {
-                hold.places
+        match part_pins {
+            Some(part_pins) => {
+                part_pins
+                    .locations
                     .segments
                     .iter()
-                    .for_each(|(leader, _)| last_hits.record(*leader, *since));
+                    .for_each(|(first_region, _)| last_hits.record(*first_region, *pinned_at));
             }
-            None if description.meta.len > 0 => last_hits.record(*leader, *since),
+            None if description.meta.len > 0 => last_hits.record(*first_region, *pinned_at),
             None => {}
         }
     }
 
     /// Treats a damaged small body as a miss, as `open` does. If the body is within the `verify_ahead` size limit, a corruption or I/O
-    /// error in `read` becomes `Ok(None)`. For a larger body, the error is returned.
+    /// error in `result` becomes `Ok(None)`. For a larger body, the error is returned.
     pub(crate) fn damage_to_miss<T>(
         &self,
-        read: Result<T, CacheError>,
+        result: Result<T, CacheError>,
     ) -> Result<Option<T>, CacheError> {
-        match read {
+        match result {
             Err(CacheError::Corrupt { .. } | CacheError::Io { .. })
-                if self.len() <= self.reads().verify_ahead =>
+                if self.len() <= self.reads().verify_ahead_bytes =>
             {
                 Ok(None)
             }
-            read => read.map(Some),
+            result => result.map(Some),
         }
     }
 }
 
 impl ReadSide {
-    /// Finds and pins the object for `key`. If `expired` is true, also finds an expired object stored with `keep_when_expired`. Does not
+    /// Finds and pins the object for `key`. If `include_expired` is true, also finds an expired object stored with `keep_when_expired`. Does not
     /// update statistics, verify the body or mark the object as used.
     async fn find(
         self: &Arc<Self>,
         key: &str,
-        expired: bool,
+        include_expired: bool,
     ) -> Result<Option<Object>, CacheError> {
         check_key(key)?;
         let hash = self.catalog.hash(key);
@@ -72,7 +75,12 @@ impl ReadSide {
             }
             // The body's parts could not be pinned. Retry only if the index has changed, because the object may have been replaced while
             // its metadata was read.
-            if self.catalog.index.find(hash).is_none_or(|now| now.is_same_extent(location)) {
+            if self
+                .catalog
+                .index
+                .find(hash)
+                .is_none_or(|current_location| current_location.is_same_extent(location))
+            {
                 // A part is missing because of a crash, or an eviction that is under way.
                 object.remove_and_stop_readers(Removal::Evicted);
                 return Ok(None);
@@ -82,8 +90,8 @@ impl ReadSide {
             return Ok(None);
         }
         if object.meta().is_expired(self.catalog.clock.now_ms()) {
-            if object.description().annex.outlives {
-                return Ok(Some(object).filter(|_| expired));
+            if object.description().annex.outlives_expiry {
+                return Ok(Some(object).filter(|_| include_expired));
             }
             self.catalog.drop_unusable(object.description(), location, Removal::Expired);
             return Ok(None);
@@ -118,12 +126,12 @@ impl ReadSide {
         hash: u64,
         location: Location,
     ) -> Result<Option<Object>, CacheError> {
-        let Some((leader, seq)) = self.catalog.try_pin(location) else { return Ok(None) };
+        let Some((first_region, seq)) = self.catalog.try_pin(location) else { return Ok(None) };
         let version = Version { unit: location.unit(), seq };
-        let guard = PinGuard::new(self, leader);
-        let known = self.catalog.descriptions.find(version);
-        let description = if known.is_some() {
-            known
+        let guard = PinGuard::new(self, first_region);
+        let cached_description = self.catalog.descriptions.find(version);
+        let description = if cached_description.is_some() {
+            cached_description
         } else {
             match self.load_header(version).await {
                 Err(error) if self.should_drop_object(&error, Some(key)) => None,
@@ -137,8 +145,8 @@ impl ReadSide {
         if description.meta.key != key {
             return Ok(None);
         }
-        let hold = self.pin_parts(&description);
-        Ok(Some(guard.into_object(description, location, hold)))
+        let part_pins = self.pin_parts(&description);
+        Ok(Some(guard.into_object(description, location, part_pins)))
     }
 
     /// Returns the metadata of the unexpired object for `key`, without affecting the statistics or the eviction order.
@@ -159,58 +167,58 @@ impl ReadSide {
     /// Finds an object for a reader. Counts the lookup, marks the object as used, and verifies all of it if it is small
     /// enough.
     pub(crate) async fn open(self: &Arc<Self>, key: &str) -> Result<Option<Object>, CacheError> {
-        let found = self.find(key, false).await?;
-        self.verify_and_count(found).await
+        let object = self.find(key, false).await?;
+        self.verify_and_count(object).await
     }
 
-    /// Opens the object for `key`, including an expired object stored with `keep_when_expired`. If `is_use`, also counts the lookup, marks
+    /// Opens the object for `key`, including an expired object stored with `keep_when_expired`. If `counts_as_use`, also counts the lookup, marks
     /// the object as used, and verifies a small body.
     pub(crate) async fn open_expired(
         self: &Arc<Self>,
         key: &str,
-        is_use: bool,
+        counts_as_use: bool,
     ) -> Result<Option<Object>, CacheError> {
-        let found = self.find(key, true).await?;
-        if is_use { self.verify_and_count(found).await } else { Ok(found) }
+        let object = self.find(key, true).await?;
+        if counts_as_use { self.verify_and_count(object).await } else { Ok(object) }
     }
 
-    /// Opens the object for `key`, even if it has expired. The object is one slice of a larger body, and `whole_len` is that body's length.
-    /// The slice is verified up front only if `whole_len` is within the `verify_ahead` limit.
+    /// Opens the object for `key`, even if it has expired. The object is one slice of a larger body, and `total_len` is that body's length.
+    /// The slice is verified up front only if `total_len` is within the `verify_ahead` limit.
     pub(crate) async fn open_slice(
         self: &Arc<Self>,
         key: &str,
-        whole_len: u64,
+        total_len: u64,
     ) -> Result<Option<Object>, CacheError> {
-        let found = self.find(key, true).await?;
-        if whole_len <= self.verify_ahead {
-            self.verify_and_count(found).await
+        let object = self.find(key, true).await?;
+        if total_len <= self.verify_ahead_bytes {
+            self.verify_and_count(object).await
         } else {
-            Ok(self.count_lookup(found))
+            Ok(self.count_lookup(object))
         }
     }
 
-    fn count_lookup(&self, found: Option<Object>) -> Option<Object> {
-        match &found {
+    fn count_lookup(&self, lookup: Option<Object>) -> Option<Object> {
+        match &lookup {
             Some(object) => {
                 object.note_use();
                 self.catalog.counters.hits.add(1);
             }
             None => self.catalog.counters.misses.add(1),
         }
-        found
+        lookup
     }
 
     async fn verify_and_count(
         self: &Arc<Self>,
-        found: Option<Object>,
+        lookup: Option<Object>,
     ) -> Result<Option<Object>, CacheError> {
-        let is_sound = match &found {
-            Some(object) if object.len() <= self.verify_ahead => {
+        let is_intact = match &lookup {
+            Some(object) if object.len() <= self.verify_ahead_bytes => {
                 // Report a damaged object as a miss. Verification has already counted and logged the damage.
                 object.damage_to_miss(object.verify().await)?.is_some()
             }
             _ => true,
         };
-        Ok(self.count_lookup(found.filter(|_| is_sound)))
+        Ok(self.count_lookup(lookup.filter(|_| is_intact)))
     }
 }

@@ -20,8 +20,8 @@ impl ReadSide {
     /// previous disk read. Call this before reading the extent's header. That read would cache a 4 KiB page, over which the kernel cannot
     /// create a folio. Blocks.
     pub(super) fn read_folios_of_part(&self, extent: FileRange, body_len: u64) {
-        let previous = self.last_cold_part.swap(extent.offset, Ordering::Relaxed);
-        let is_near = (1..=NEARBY_READ_BYTES).contains(&previous.abs_diff(extent.offset));
+        let previous_offset = self.last_cold_part.swap(extent.offset, Ordering::Relaxed);
+        let is_near = (1..=NEARBY_READ_BYTES).contains(&previous_offset.abs_diff(extent.offset));
         if body_len >= LONG_BODY_BYTES || is_near {
             self.read_folios(extent);
         }
@@ -39,20 +39,21 @@ impl ReadSide {
         {
             return false;
         }
-        let mut at = range.offset;
+        let mut offset = range.offset;
         let end = range.offset + range.len;
-        let mut has_all = true;
-        while at < end {
-            let start = at / FOLIO_BYTES * FOLIO_BYTES;
-            let folio = start..start + FOLIO_BYTES;
-            let wanted = FileRange { offset: at, len: end.min(folio.end) - at };
+        let mut is_all_resident = true;
+        while offset < end {
+            let folio_start = offset / FOLIO_BYTES * FOLIO_BYTES;
+            let folio = folio_start..folio_start + FOLIO_BYTES;
+            let overlap = FileRange { offset, len: end.min(folio.end) - offset };
             // Read only folios that will not be written again. A write would evict the folio while it is in use, and the eviction would be
             // mistaken for memory pressure.
-            has_all &= file.is_resident(wanted)
-                || self.catalog.segments.is_immutable(&folio) && file.read_folio(start, wanted);
-            at = folio.end;
+            is_all_resident &= file.is_resident(overlap)
+                || self.catalog.segments.is_immutable(&folio)
+                    && file.read_folio(folio_start, overlap);
+            offset = folio.end;
         }
-        has_all
+        is_all_resident
     }
 }
 

@@ -32,21 +32,21 @@ pub struct Following {
 #[derive(Debug)]
 pub struct PinnedParts {
     reads: Arc<ReadSide>,
-    leaders: Vec<u32>,
-    since: Instant,
+    first_regions: Vec<u32>,
+    pinned_at: Instant,
 }
 
 impl PinnedParts {
     /// Whether the caller should drop these pins, because they have been held too long and writers are waiting for space.
     pub fn is_revoked(&self) -> bool {
-        self.reads.catalog.is_short_of_space() && self.since.elapsed() > PIN_GRACE_PERIOD
+        self.reads.catalog.is_short_of_space() && self.pinned_at.elapsed() > PIN_GRACE_PERIOD
     }
 }
 
 impl Drop for PinnedParts {
     fn drop(&mut self) {
-        for leader in &self.leaders {
-            self.reads.catalog.segments.unpin(*leader);
+        for first_region in &self.first_regions {
+            self.reads.catalog.segments.unpin(*first_region);
         }
     }
 }
@@ -56,7 +56,7 @@ impl Following {
         Self { reads, progress }
     }
 
-    /// Waits for the body's bytes at offset `at`, and returns them up to the end of their part (about 1 MiB). Returns `None` at the end of
+    /// Waits for the body's bytes at offset `offset`, and returns them up to the end of their part (about 1 MiB). Returns `None` at the end of
     /// the body. The bytes are verified, and are a slice of the memory-mapped file if possible, or else a copy.
     ///
     /// # Errors
@@ -65,16 +65,18 @@ impl Following {
     ///
     /// # Cancel safety
     /// Dropping the future loses nothing.
-    pub async fn read(&self, at: u64) -> Result<Option<Bytes>, CacheError> {
-        let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
+    pub async fn read(&self, offset: u64) -> Result<Option<Bytes>, CacheError> {
+        let Some((part, start, end)) = self.progress.part_at(offset).await? else {
+            return Ok(None);
+        };
         let part = self.open(part).await?;
-        match part.slice(from..to) {
-            Some(mapped) => part.prepare(from..to).await.map(|()| Some(mapped)),
-            None => part.read(from..to, Reason::SmallRead).await.map(Some),
+        match part.slice(start..end) {
+            Some(slice) => part.prepare(start..end).await.map(|()| Some(slice)),
+            None => part.read(start..end, Reason::SmallRead).await.map(Some),
         }
     }
 
-    /// Waits for the body's bytes at offset `at`, and returns up to `max_len` of them, or `None` at the end of the body. Unlike
+    /// Waits for the body's bytes at offset `offset`, and returns up to `max_len` of them, or `None` at the end of the body. Unlike
     /// [`Self::read`], never returns a slice of the mapped file. Use it when the process itself reads the bytes (for example, to encrypt
     /// them), or when a socket write must not wait for the disk.
     ///
@@ -83,27 +85,29 @@ impl Following {
     ///
     /// # Cancel safety
     /// Dropping the future loses nothing.
-    pub async fn copy(&self, at: u64, max_len: usize) -> Result<Option<Bytes>, CacheError> {
+    pub async fn copy(&self, offset: u64, max_len: usize) -> Result<Option<Bytes>, CacheError> {
         // Try the RAM cache before waiting for the disk write, because the bytes reach RAM first.
-        if let Some(bytes) = self.read_from_frame(at, max_len) {
+        if let Some(bytes) = self.read_from_frame(offset, max_len) {
             return Ok(Some(bytes));
         }
-        let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
-        if let Some(bytes) = self.read_from_frame(at, max_len) {
+        let Some((part, start, end)) = self.progress.part_at(offset).await? else {
+            return Ok(None);
+        };
+        if let Some(bytes) = self.read_from_frame(offset, max_len) {
             return Ok(Some(bytes));
         }
-        let range = from..to.min(from.saturating_add(max_len as u64));
+        let range = start..end.min(start.saturating_add(max_len as u64));
         self.open(part).await?.read(range, Reason::SmallRead).await.map(Some)
     }
 
-    /// Returns up to `max_len` bytes at offset `at`, if they are still in the RAM cache.
-    fn read_from_frame(&self, at: u64, max_len: usize) -> Option<Bytes> {
+    /// Returns up to `max_len` bytes at offset `offset`, if they are still in the RAM cache.
+    fn read_from_frame(&self, offset: u64, max_len: usize) -> Option<Bytes> {
         let frames = self.reads.disk.frames();
         let window = frames.peek(WindowKey {
-            body: *self.progress.body.get()?,
-            number: at / FRAME_WINDOW_BYTES,
+            body: *self.progress.body_id.get()?,
+            number: offset / FRAME_WINDOW_BYTES,
         })?;
-        let start = saturate_usize(at % FRAME_WINDOW_BYTES);
+        let start = saturate_usize(offset % FRAME_WINDOW_BYTES);
         let bytes = window.slice(start..window.len().min(start.saturating_add(max_len)));
         let bytes = bytes.filter(|bytes| bytes.len() > 0)?;
         frames.bytes_from_memory.add(bytes.len() as u64);
@@ -117,26 +121,29 @@ impl Following {
     /// Pins the body parts written so far, so that their disk space is not reused until the returned guard is dropped.
     #[doc(hidden)]
     pub fn pin_parts(&self) -> PinnedParts {
-        let mut leaders = Vec::new();
+        let mut first_regions = Vec::new();
         self.progress.change_parts(|part| {
             let Some((location, seq, pin)) = self.pin(*part) else { return };
             // Save the part's current location. The part may have moved, and the index can no longer find it once the object is removed.
             part.location = location;
             part.seq = seq;
-            if leaders.last() != Some(&pin.leader) {
-                leaders.push(pin.into_raw().1);
+            if first_regions.last() != Some(&pin.first_region) {
+                first_regions.push(pin.into_raw().1);
             }
         });
-        PinnedParts { reads: self.reads.clone(), leaders, since: Instant::now() }
+        PinnedParts { reads: self.reads.clone(), first_regions, pinned_at: Instant::now() }
     }
 
     /// Opens a written body part as an [`Object`], so that the usual read and verification code applies.
     async fn open(&self, part: WrittenPart) -> Result<Object, CacheError> {
         let (location, seq, pin) = self.pin(part).ok_or(CacheError::Closed)?;
         let version = Version { unit: location.unit(), seq };
-        let known = self.reads.catalog.descriptions.find(version);
-        let description =
-            if known.is_some() { known } else { self.reads.load_header(version).await? };
+        let cached_description = self.reads.catalog.descriptions.find(version);
+        let description = if cached_description.is_some() {
+            cached_description
+        } else {
+            self.reads.load_header(version).await?
+        };
         let description = description.filter(|description| description.hash == part.hash);
         let description = description.ok_or(CacheError::Corrupt { key: String::new() })?;
         Ok(pin.into_object(description, location, None))
@@ -145,15 +152,15 @@ impl Following {
     /// Pins a body part, following it if eviction has moved it. Returns its location, its segment's sequence number and the pin, or `None`
     /// if the part is gone.
     fn pin(&self, part: WrittenPart) -> Option<(Location, u64, PinGuard<'_>)> {
-        if let Some((leader, seq)) = self.reads.catalog.try_pin(part.location) {
-            let pin = PinGuard::new(&self.reads, leader);
+        if let Some((first_region, seq)) = self.reads.catalog.try_pin(part.location) {
+            let pin = PinGuard::new(&self.reads, first_region);
             // Compare the full sequence number, because the space may have been reused by a segment whose number has the same low bits.
             if seq == part.seq {
                 return Some((part.location, seq, pin));
             }
         }
-        let (location, (leader, seq)) = self.reads.catalog.find_and_pin(part.hash)?;
-        Some((location, seq, PinGuard::new(&self.reads, leader)))
+        let (location, (first_region, seq)) = self.reads.catalog.find_and_pin(part.hash)?;
+        Some((location, seq, PinGuard::new(&self.reads, first_region)))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::zero_copy::ReadPath;
 /// A range of a body, up to 2 MiB long, that is cached in RAM as one unit.
 #[derive(Debug, Clone)]
 struct BodyWindow {
-    divided: DividedBody,
+    layout: DividedBody,
     key: WindowKey,
     /// The window's byte range in the body.
     range: Range<u64>,
@@ -70,19 +70,19 @@ impl Object {
     #[doc(hidden)]
     pub async fn next_bytes(&self, range: Range<u64>) -> Result<Bytes, CacheError> {
         self.check_range(&range)?;
-        let short =
+        let first_chunk =
             range.start..range.end.min((range.start + 1).next_multiple_of(CHUNK_BYTES as u64));
-        let Some(divided) = self.framed_layout().filter(|_| !range.is_empty()) else {
-            return self.read(short, Reason::SmallRead).await;
+        let Some(layout) = self.framed_layout().filter(|_| !range.is_empty()) else {
+            return self.read(first_chunk, Reason::SmallRead).await;
         };
-        let window = self.window_containing(divided, range.start);
+        let window = self.window_containing(layout, range.start);
         let Some(bytes) = self.read_via_frame(&window, &range).await? else {
-            return self.read_parts(divided, short, Reason::SmallRead).await;
+            return self.read_parts(layout, first_chunk, Reason::SmallRead).await;
         };
         if let Some(bytes) = self.lend_frame(&window, &bytes) {
             return Ok(bytes);
         }
-        let mut copy = self.buffer_for(&short)?;
+        let mut copy = self.buffer_for(&first_chunk)?;
         self.frames()
             .record_read(window.key, copy_counted(&mut copy, bytes.as_ref(), Reason::SmallRead));
         Ok(self.freeze_and_count(copy))
@@ -97,17 +97,17 @@ impl Object {
     /// MiB frame of the RAM cache, the copy can be avoided.
     pub(super) async fn read_framed(
         &self,
-        divided: DividedBody,
+        layout: DividedBody,
         range: Range<u64>,
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
         self.check_range(&range)?;
         let mut copy = None;
-        let mut at = range.start;
-        while at < range.end {
-            let window = self.window_containing(divided, at);
-            let Some(bytes) = self.read_via_frame(&window, &(at..range.end)).await? else {
-                return self.read_parts(divided, range, reason).await;
+        let mut offset = range.start;
+        while offset < range.end {
+            let window = self.window_containing(layout, offset);
+            let Some(bytes) = self.read_via_frame(&window, &(offset..range.end)).await? else {
+                return self.read_parts(layout, range, reason).await;
             };
             if reason == Reason::Encrypt
                 && bytes.len() as u64 == range.end - range.start
@@ -121,58 +121,62 @@ impl Object {
                 none => none.insert(self.buffer_for(&range)?),
             };
             self.frames().record_read(window.key, bytes.len());
-            at +=
-                copy_counted(&mut copy[saturate_usize(at - range.start)..], bytes.as_ref(), reason)
-                    as u64;
+            offset += copy_counted(
+                &mut copy[saturate_usize(offset - range.start)..],
+                bytes.as_ref(),
+                reason,
+            ) as u64;
         }
         Ok(copy.map_or_else(Bytes::new, |copy| self.freeze_and_count(copy)))
     }
 
-    /// Starts prefetching the first few windows (2 MiB each) of the body range `rest` into the RAM cache. Resumes at offset `until`, where
+    /// Starts prefetching the first few windows (2 MiB each) of the body range `remaining` into the RAM cache. Resumes at offset `prefetched_to`, where
     /// the previous prefetch ended, and returns the new end offset.
     pub(super) fn read_windows_ahead(
         &self,
-        divided: DividedBody,
-        rest: &Range<u64>,
-        until: u64,
+        layout: DividedBody,
+        remaining: &Range<u64>,
+        prefetched_to: u64,
     ) -> u64 {
-        let ahead =
-            (rest.start / FRAME_WINDOW_BYTES + self.frames().windows_ahead()) * FRAME_WINDOW_BYTES;
-        let mut at = until;
-        while at < rest.end.min(self.len()).min(ahead) {
-            let window = self.window_containing(divided, at);
-            at = window.range.end;
+        let prefetch_limit = (remaining.start / FRAME_WINDOW_BYTES + self.frames().windows_ahead())
+            * FRAME_WINDOW_BYTES;
+        let mut offset = prefetched_to;
+        while offset < remaining.end.min(self.len()).min(prefetch_limit) {
+            let window = self.window_containing(layout, offset);
+            offset = window.range.end;
             if self.cached_window(&window).is_none()
-                && let Ok(ticket) = self.frames().begin_load(window.key)
+                && let Ok(load_guard) = self.frames().begin_load(window.key)
             {
                 let object = self.clone();
-                let load = move || drop(object.load_window_blocking(&window, Some(ticket)));
-                self.reads().disk.blocking.try_run(load);
+                let load = move || drop(object.load_window_blocking(&window, Some(load_guard)));
+                self.reads().disk.blocking_pool.try_run(load);
             }
         }
-        at.min(rest.end)
+        offset.min(remaining.end)
     }
 
     /// Verifies the body ranges that are not in the RAM cache, unless the body was already verified since the cache was opened.
-    pub(super) async fn verify_framed(&self, divided: DividedBody) -> Result<(), CacheError> {
-        let whole = 0..self.len();
-        let mut ahead = 0;
-        if self.are_parts_verified(divided, &whole) {
+    pub(super) async fn verify_framed(&self, layout: DividedBody) -> Result<(), CacheError> {
+        let body_range = 0..self.len();
+        let mut prefetched_to = 0;
+        if self.are_parts_verified(layout, &body_range) {
             return Ok(());
         }
-        for at in whole.clone().step_by(saturate_usize(FRAME_WINDOW_BYTES)) {
-            let window = self.window_containing(divided, at);
+        for offset in body_range.clone().step_by(saturate_usize(FRAME_WINDOW_BYTES)) {
+            let window = self.window_containing(layout, offset);
             if self.cached_window(&window).is_some() {
                 continue;
             }
-            let rest = window.range.end..whole.end;
-            ahead = self.read_windows_ahead(divided, &rest, ahead.max(rest.start));
+            let remaining = window.range.end..body_range.end;
+            prefetched_to =
+                self.read_windows_ahead(layout, &remaining, prefetched_to.max(remaining.start));
             if self.load_window(window).await?.is_none() {
-                return self.verify_parts(divided).await;
+                return self.verify_parts(layout).await;
             }
         }
-        let parts = self.part_pins().into_iter().flat_map(|hold| &hold.places.verified);
-        parts.for_each(|is_verified| is_verified.store(true, Ordering::Release));
+        let verified_flags =
+            self.part_pins().into_iter().flat_map(|part_pins| &part_pins.locations.verified_flags);
+        verified_flags.for_each(|is_verified| is_verified.store(true, Ordering::Release));
         Ok(())
     }
 
@@ -189,22 +193,22 @@ impl Object {
         window: &BodyWindow,
         range: &Range<u64>,
     ) -> Result<Option<FrameBytes>, CacheError> {
-        let whole = match self.cached_window(window) {
+        let window_bytes = match self.cached_window(window) {
             // Use the page cache for a mid-window read if no frame can be lent. The reader would get only short copies, and each copy might
             // load the whole window again.
             None if range.start > window.range.start && !self.frames().may_lend() => None,
             None => Box::pin(self.load_window(window.clone())).await?,
-            whole => whole,
+            window_bytes => window_bytes,
         };
-        Ok(whole.and_then(|whole| window.slice_to_range(&whole, range)))
+        Ok(window_bytes.and_then(|window_bytes| window.slice_to_range(&window_bytes, range)))
     }
 
     /// Loads `window` from disk into the RAM cache, or waits for a load that is already running.
     async fn load_window(&self, window: BodyWindow) -> Result<Option<FrameBytes>, CacheError> {
-        let ticket = match self.frames().begin_load(window.key) {
-            Ok(ticket) => Some(ticket),
-            Err(mut other) => {
-                while other.changed().await.is_ok() {}
+        let load_guard = match self.frames().begin_load(window.key) {
+            Ok(load_guard) => Some(load_guard),
+            Err(mut running_load) => {
+                while running_load.changed().await.is_ok() {}
                 if let Some(bytes) = self.cached_window(&window) {
                     return Ok(Some(bytes));
                 }
@@ -212,32 +216,34 @@ impl Object {
             }
         };
         let object = self.clone();
-        let job =
-            self.reads().disk.blocking.run(move || object.load_window_blocking(&window, ticket));
+        let job = self
+            .reads()
+            .disk
+            .blocking_pool
+            .run(move || object.load_window_blocking(&window, load_guard));
         job.await.ok_or(CacheError::Closed)?
     }
 
     fn load_window_blocking(
         &self,
         window: &BodyWindow,
-        _ticket: Option<LoadTicket>,
+        _load_guard: Option<LoadTicket>,
     ) -> Result<Option<FrameBytes>, CacheError> {
         if let Some(bytes) = self.cached_window(window) {
             return Ok(Some(bytes));
         }
         let Some(mut space) = self.frames().allocate(window.len()) else { return Ok(None) };
-        self.read_window(window.divided, &window.range, space.unfilled())?;
+        self.read_window(window.layout, &window.range, space.unfilled())?;
         space.advance(window.len());
         self.frames().insert(window.key, space.filled(), WindowSource::Disk);
         Ok(Some(space.filled()))
     }
 
-    /// Returns the [`BodyWindow`] that contains body offset `at`.
-    fn window_containing(&self, divided: DividedBody, at: u64) -> BodyWindow {
-        let number = at / FRAME_WINDOW_BYTES;
-        let range =
-            number * FRAME_WINDOW_BYTES..((number + 1) * FRAME_WINDOW_BYTES).min(self.len());
-        BodyWindow { divided, key: WindowKey { body: divided.body, number }, range }
+    /// Returns the [`BodyWindow`] that contains body offset `offset`.
+    fn window_containing(&self, layout: DividedBody, offset: u64) -> BodyWindow {
+        let index = offset / FRAME_WINDOW_BYTES;
+        let range = index * FRAME_WINDOW_BYTES..((index + 1) * FRAME_WINDOW_BYTES).min(self.len());
+        BodyWindow { layout, key: WindowKey { body: layout.body_id, number: index }, range }
     }
 
     /// Returns the content of `window`, if all of it is in the RAM cache.

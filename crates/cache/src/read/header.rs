@@ -17,13 +17,15 @@ impl ReadSide {
     /// Parses the object header in `buffer`. Returns `None` if the header is invalid, or was not written for the segment that `version`
     /// identifies.
     pub(crate) fn parse_header(&self, buffer: &[u8], version: Version) -> Option<Arc<Description>> {
-        let view = ExtentHeader::parse(buffer).ok()?;
+        let header = ExtentHeader::parse(buffer).ok()?;
         let offset = version.unit * UNIT_BYTES;
-        let inside =
-            offset.checked_add(view.extent_len()).is_some_and(|end| end <= self.disk.layout.size);
-        let inside = inside && view.body_len() <= self.disk.layout.size;
-        let genuine = view.seq() == version.seq && view.key_hash() == self.catalog.hash(view.key());
-        (inside && genuine).then(|| Arc::new(Description::from_view(&view, offset, version.unit)))
+        let is_in_bounds =
+            offset.checked_add(header.extent_len()).is_some_and(|end| end <= self.disk.layout.size);
+        let is_in_bounds = is_in_bounds && header.body_len() <= self.disk.layout.size;
+        let is_valid =
+            header.seq() == version.seq && header.key_hash() == self.catalog.hash(header.key());
+        (is_in_bounds && is_valid)
+            .then(|| Arc::new(Description::from_view(&header, offset, version.unit)))
     }
 
     /// Reads `len` bytes at `offset` if they are in the page cache, which is much cheaper than waking an I/O thread. Returns `None` if they
@@ -41,7 +43,7 @@ impl ReadSide {
         let mut buffer = self.disk.short_buffer(len)?;
         buffer.set_len(len)?;
         match self.disk.device.read_now(&mut buffer, offset) {
-            Ok(Some(had)) if had == len => return Ok(Some(buffer)),
+            Ok(Some(read_len)) if read_len == len => return Ok(Some(buffer)),
             // Reset the stall detector, because `read_now` started a disk read of the missing pages but did not block on it.
             Ok(Some(_)) => stall::reset_baseline(),
             Ok(None) | Err(_) => {}
@@ -58,13 +60,13 @@ impl ReadSide {
         let offset = version.unit * UNIT_BYTES;
         let mut len = self.disk.header_read_len(offset);
         let buffer = loop {
-            let read = match self.read_if_in_memory(offset, len)? {
+            let result = match self.read_if_in_memory(offset, len)? {
                 Some(buffer) => Ok(buffer),
                 None => self.disk.io.read(self.disk.short_buffer(len)?, offset, len).await,
             };
-            match read {
+            match result {
                 Ok(buffer) => match self.disk.longer_header_len(&buffer, offset) {
-                    Some(longer) => len = longer,
+                    Some(header_len) => len = header_len,
                     None => break Some(buffer),
                 },
                 Err(error) => {
@@ -87,7 +89,7 @@ impl ReadSide {
         version: Version,
     ) -> Result<Option<Arc<Description>>, CacheError> {
         let reads = self.clone();
-        let job = self.disk.blocking.run(move || reads.load_header_blocking(version));
+        let job = self.disk.blocking_pool.run(move || reads.load_header_blocking(version));
         match job.await.ok_or(CacheError::Closed)? {
             Err(error) if self.should_drop_object(&error, None) => Ok(None),
             loaded => loaded.map(Some),

@@ -15,12 +15,12 @@ use crate::state::places::PartLocations;
 #[derive(Debug)]
 pub(crate) struct PartPins {
     reads: Arc<ReadSide>,
-    pub(super) places: Arc<PartLocations>,
+    pub(super) locations: Arc<PartLocations>,
 }
 
 impl Drop for PartPins {
     fn drop(&mut self) {
-        let segments = &self.places.segments;
+        let segments = &self.locations.segments;
         self.reads.catalog.pins().count_part_pins(-saturate_i64(segments.len()));
         self.reads.unpin_all(segments);
     }
@@ -29,33 +29,35 @@ impl Drop for PartPins {
 impl ReadSide {
     /// Pins all parts of a large body. Returns `None` if a part is missing, or if the body is not stored in parts.
     pub(crate) fn pin_parts(self: &Arc<Self>, description: &Description) -> Option<PartPins> {
-        let divided = description.annex.divided?;
-        let known = description.places.lock().clone();
-        let places = if let Some(known) = known.filter(|known| self.pin_all(&known.segments)) {
-            known
+        let layout = description.annex.divided?;
+        let cached_locations = description.part_locations.lock().clone();
+        let locations = if let Some(cached_locations) =
+            cached_locations.filter(|cached_locations| self.pin_all(&cached_locations.segments))
+        {
+            cached_locations
         } else {
-            // Look up the parts without holding the `places` lock, so that other readers are not blocked.
-            let found = Arc::new(self.find_parts(divided, description.meta.len)?);
-            *description.places.lock() = Some(found.clone());
-            found
+            // Look up the parts without holding the `locations` lock, so that other readers are not blocked.
+            let new_locations = Arc::new(self.find_parts(layout, description.meta.len)?);
+            *description.part_locations.lock() = Some(new_locations.clone());
+            new_locations
         };
-        self.catalog.pins().count_part_pins(saturate_i64(places.segments.len()));
-        Some(PartPins { reads: self.clone(), places })
+        self.catalog.pins().count_part_pins(saturate_i64(locations.segments.len()));
+        Some(PartPins { reads: self.clone(), locations })
     }
 
     /// Finds and pins the parts of a body.
-    fn find_parts(&self, divided: DividedBody, len: u64) -> Option<PartLocations> {
+    fn find_parts(&self, layout: DividedBody, len: u64) -> Option<PartLocations> {
         let mut segments: Vec<(u32, u64)> = Vec::new();
-        let parts = (0..divided.part_count(len)).map(|part| {
-            let (location, pinned) =
-                self.catalog.find_and_pin(self.catalog.part_hash(divided.body, part))?;
+        let parts = (0..layout.part_count(len)).map(|part| {
+            let (location, segment) =
+                self.catalog.find_and_pin(self.catalog.part_hash(layout.body_id, part))?;
             // Hold only one pin per segment. Search from the end, because neighbouring parts usually share a segment.
-            if segments.iter().rev().any(|known| *known == pinned) {
-                self.catalog.pins().unpin(pinned.0);
+            if segments.iter().rev().any(|pinned_segment| *pinned_segment == segment) {
+                self.catalog.pins().unpin(segment.0);
             } else {
-                segments.push(pinned);
+                segments.push(segment);
             }
-            Some((location, pinned.1))
+            Some((location, segment.1))
         });
         let parts: Option<Box<[_]>> = parts.collect();
         let Some(parts) = parts else {
@@ -63,25 +65,33 @@ impl ReadSide {
             return None;
         };
         let verified = parts.iter().map(|_| AtomicBool::default()).collect();
-        Some(PartLocations { segments: segments.into(), parts, verified, joined: Mutex::default() })
+        Some(PartLocations {
+            segments: segments.into(),
+            parts,
+            verified_flags: verified,
+            joined_mapping: Mutex::default(),
+        })
     }
 
     fn unpin_all(&self, segments: &[(u32, u64)]) {
-        for (leader, _) in segments {
-            self.catalog.pins().unpin(*leader);
+        for (first_region, _) in segments {
+            self.catalog.pins().unpin(*first_region);
         }
     }
 
     fn pin_all(&self, segments: &[(u32, u64)]) -> bool {
-        for (count, (leader, seq)) in segments.iter().enumerate() {
-            let pinned = self.catalog.pins().try_pin(*leader, Location::seq_low(*seq));
+        for (pinned_count, (first_region, seq)) in segments.iter().enumerate() {
+            let pinned_segment =
+                self.catalog.pins().try_pin(*first_region, Location::seq_low(*seq));
             // Also fail if the segment is draining. Its parts are being copied elsewhere, so the caller should look up their new locations
             // in the index.
-            if pinned != Some((*leader, *seq)) || self.catalog.pins().is_draining(*leader) {
-                if let Some((leader, _)) = pinned {
-                    self.catalog.pins().unpin(leader);
+            if pinned_segment != Some((*first_region, *seq))
+                || self.catalog.pins().is_draining(*first_region)
+            {
+                if let Some((first_region, _)) = pinned_segment {
+                    self.catalog.pins().unpin(first_region);
                 }
-                self.unpin_all(&segments[..count]);
+                self.unpin_all(&segments[..pinned_count]);
                 return false;
             }
         }

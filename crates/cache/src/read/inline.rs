@@ -40,15 +40,15 @@ impl Object {
 
     pub(super) fn is_memory_short(&self) -> bool {
         let reads = &self.0.reads;
-        reads.pressure.is_active(|| reads.uptime_ms(self.0.since))
+        reads.pressure.is_active(|| reads.uptime_ms(self.0.pinned_at))
     }
 
     pub(crate) async fn prepare_inline(&self, range: Range<u64>) -> Result<(), CacheError> {
         if self.0.is_ready(&range) {
             return Ok(());
         }
-        let pinned = self.0.clone();
-        let job = self.0.reads.disk.blocking.run(move || pinned.load_and_verify(&range));
+        let extent = self.0.clone();
+        let job = self.0.reads.disk.blocking_pool.run(move || extent.load_and_verify(&range));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -56,9 +56,9 @@ impl Object {
         if self.0.verify_if_in_memory()? {
             return Ok(());
         }
-        let pinned = self.0.clone();
-        let whole = 0..self.len();
-        let job = self.0.reads.disk.blocking.run(move || pinned.load_and_verify(&whole));
+        let extent = self.0.clone();
+        let body_range = 0..self.len();
+        let job = self.0.reads.disk.blocking_pool.run(move || extent.load_and_verify(&body_range));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -67,7 +67,7 @@ impl Object {
         range: Range<u64>,
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
-        let started = Instant::now();
+        let started_at = Instant::now();
         if range.is_empty() {
             return self.check_range(&range).map(|()| Bytes::new());
         }
@@ -78,40 +78,41 @@ impl Object {
             return Ok(body);
         }
         self.0.verify_if_in_memory()?;
-        let whole = range.end - range.start == self.len();
+        let is_whole_body = range.end - range.start == self.len();
         let mut buffer = self.buffer_for(&range)?;
         let len = buffer.len();
         // Under memory pressure, check that the pages are resident first. Even a non-blocking read allocates memory for missing pages, and
         // that allocation would be slow.
-        let is_dropped = self.len() <= WINDOW_BYTES
+        let is_paged_out = self.len() <= WINDOW_BYTES
             && self.is_memory_short()
             && (self.0.reads.disk.mapped_file())
                 .is_some_and(|file| !file.is_resident(self.0.to_file_range(&range)));
-        if is_dropped || !self.0.copy(&mut buffer, &range, WaitPolicy::Never)? {
+        if is_paged_out || !self.0.copy(&mut buffer, &range, WaitPolicy::Never)? {
             let object = self.clone();
-            let job = self.0.reads.disk.blocking.run(move || {
+            let job = self.0.reads.disk.blocking_pool.run(move || {
                 object.fill_from_disk(&mut buffer, &range)?;
                 Ok::<_, CacheError>(buffer)
             });
             buffer = job.await.ok_or(CacheError::Closed)??;
         } else {
             // Record the copy time only for reads from memory, because waiting for the disk is not a cost of copying.
-            let spent = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
-            self.0.reads.zero_copy.observe_copy(self.len(), spent);
+            let elapsed_ns = u64::try_from(started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            self.0.reads.zero_copy.observe_copy(self.len(), elapsed_ns);
         }
-        let is_hot = || is_always_copied && self.description().copied.add() >= HOT_READS_PER_TICK;
+        let is_hot =
+            || is_always_copied && self.description().recent_copies.add() >= HOT_READS_PER_TICK;
         // Check `is_better_copied` again, because this read may have just detected memory pressure.
-        if whole && (self.is_better_copied() || is_hot()) {
+        if is_whole_body && (self.is_better_copied() || is_hot()) {
             let mut body = vec![0; len];
             copy_counted(&mut body, &buffer, reason);
-            self.0.reads.kept.insert(self.version(), body.into());
+            self.0.reads.small_bodies.insert(self.version(), body.into());
         }
         Ok(self.finish_copy(buffer, reason))
     }
 
     /// Returns `range` from the heap cache of small bodies, or `None` if the body is not cached there.
     fn cached_small_body(&self, range: &Range<u64>) -> Option<Bytes> {
-        let body = self.0.reads.kept.find(self.version())?;
+        let body = self.0.reads.small_bodies.find(self.version())?;
         let start = usize::try_from(range.start).ok()?;
         let end = usize::try_from(range.end).ok()?;
         let bytes = (start <= end && end <= body.len()).then(|| body.slice(start..end))?;
@@ -163,16 +164,16 @@ impl Object {
         self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
 
-    /// Verifies the whole body, reading from disk if needed. Calls `go_on` with the byte count after each step of up to 1 MiB, and stops
+    /// Verifies the whole body, reading from disk if needed. Calls `should_continue` with the byte count after each step of up to 1 MiB, and stops
     /// early if it returns `false`. Blocks.
     pub(crate) fn verify_inline_blocking(
         &self,
-        go_on: &mut dyn FnMut(u64) -> bool,
+        should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
         for window in Description::windows(&(0..self.len())) {
             self.0.check_window(window)?;
-            let bytes = self.description().window(window);
-            if !go_on(bytes.end - bytes.start) {
+            let range = self.description().window(window);
+            if !should_continue(range.end - range.start) {
                 break;
             }
         }

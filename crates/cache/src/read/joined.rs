@@ -26,39 +26,39 @@ const MAX_PARTS: usize = 32 * 1024;
 pub(crate) struct JoinedMaps {
     count: AtomicUsize,
     by_address: RwLock<BTreeMap<usize, Weak<JoinedMapping>>>,
-    kept: Mutex<VecDeque<Arc<JoinedMapping>>>,
+    cached_mappings: Mutex<VecDeque<Arc<JoinedMapping>>>,
 }
 
 impl JoinedMaps {
-    /// Whether `parts` more body parts can be memory-mapped without exceeding [`MAX_PARTS`].
-    pub(crate) fn has_room(&self, parts: usize) -> bool {
+    /// Whether `part_count` more body parts can be memory-mapped without exceeding [`MAX_PARTS`].
+    pub(crate) fn has_room(&self, part_count: usize) -> bool {
         let maps = self.by_address.read();
-        let used = maps.values().filter_map(Weak::upgrade).map(|joined| joined.parts());
-        used.sum::<usize>() + parts <= MAX_PARTS
+        let part_counts = maps.values().filter_map(Weak::upgrade).map(|mapping| mapping.parts());
+        part_counts.sum::<usize>() + part_count <= MAX_PARTS
     }
 
-    pub(crate) fn add(&self, joined: &Arc<JoinedMapping>) {
-        let mut kept = self.kept.lock();
-        kept.push_back(joined.clone());
-        let mut parts: usize = kept.iter().map(|joined| joined.parts()).sum();
-        while parts > MAX_CACHED_PARTS
-            && let Some(oldest) = kept.pop_front()
+    pub(crate) fn add(&self, mapping: &Arc<JoinedMapping>) {
+        let mut cached_mappings = self.cached_mappings.lock();
+        cached_mappings.push_back(mapping.clone());
+        let mut part_count: usize = cached_mappings.iter().map(|mapping| mapping.parts()).sum();
+        while part_count > MAX_CACHED_PARTS
+            && let Some(oldest) = cached_mappings.pop_front()
         {
-            parts -= oldest.parts();
+            part_count -= oldest.parts();
         }
-        drop(kept);
+        drop(cached_mappings);
         let mut maps = self.by_address.write();
-        maps.retain(|_, joined| joined.strong_count() > 0);
-        maps.insert(joined.address(), Arc::downgrade(joined));
+        maps.retain(|_, mapping| mapping.strong_count() > 0);
+        maps.insert(mapping.address(), Arc::downgrade(mapping));
         self.count.store(maps.len(), Ordering::Release);
     }
 
     /// Encodes the address of `slice` as a range for [`Self::resolve`]. Returns `None` if the slice is in none of these mappings.
     pub(crate) fn locate(&self, slice: &[u8]) -> Option<FileRange> {
         let address = slice.as_ptr() as usize;
-        let (joined, at) = self.find(address)?;
-        let inside = at.checked_add(slice.len())? <= joined.as_ref().as_ref().len();
-        inside.then(|| FileRange {
+        let (mapping, offset) = self.find(address)?;
+        let is_in_bounds = offset.checked_add(slice.len())? <= mapping.as_ref().as_ref().len();
+        is_in_bounds.then(|| FileRange {
             offset: ADDRESS_OFFSET_BASE + address as u64,
             len: slice.len() as u64,
         })
@@ -70,9 +70,9 @@ impl JoinedMaps {
         let Some(address) = range.offset.checked_sub(ADDRESS_OFFSET_BASE) else {
             return Some(range);
         };
-        let (joined, at) = self.find(usize::try_from(address).ok()?)?;
-        let place = joined.place(at)?;
-        Some(FileRange { len: place.len.min(range.len), ..place })
+        let (mapping, offset) = self.find(usize::try_from(address).ok()?)?;
+        let file_range = mapping.place(offset)?;
+        Some(FileRange { len: file_range.len.min(range.len), ..file_range })
     }
 
     fn find(&self, address: usize) -> Option<(Arc<JoinedMapping>, usize)> {
@@ -80,7 +80,7 @@ impl JoinedMaps {
             return None;
         }
         let maps = self.by_address.read();
-        let (start, joined) = maps.range(..=address).next_back()?;
-        Some((joined.upgrade()?, address - start))
+        let (start, mapping) = maps.range(..=address).next_back()?;
+        Some((mapping.upgrade()?, address - start))
     }
 }

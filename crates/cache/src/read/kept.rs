@@ -40,9 +40,9 @@ impl SmallBodyCache {
     }
 
     pub(crate) fn insert(&self, version: Version, body: Bytes) {
-        let expected = usize::try_from(CAPACITY_BYTES / 1024).unwrap_or(usize::MAX);
-        let new = || Cache::with_weighter(expected, CAPACITY_BYTES, ByLength);
-        self.0.get_or_init(new).insert(version, body);
+        let estimated_items = usize::try_from(CAPACITY_BYTES / 1024).unwrap_or(usize::MAX);
+        let new_cache = || Cache::with_weighter(estimated_items, CAPACITY_BYTES, ByLength);
+        self.0.get_or_init(new_cache).insert(version, body);
     }
 }
 

@@ -25,25 +25,25 @@ impl ReadSide {
             return None;
         }
         let location = self.catalog.index.find(description.hash)?;
-        let (leader, seq) = self.catalog.try_pin(location)?;
-        let guard = PinGuard::new(self, leader);
+        let (first_region, seq) = self.catalog.try_pin(location)?;
+        let guard = PinGuard::new(self, first_region);
         // Check that this is still the same version of the object. Use the segment sequence number from the pin, because the index stores
         // only its low bits.
         if location.unit() != description.version.unit || seq != description.version.seq {
             return None;
         }
-        let is_over = || description.meta.is_expired(self.catalog.clock.now_ms());
-        if !description.annex.outlives && is_over() {
+        let is_expired = || description.meta.is_expired(self.catalog.clock.now_ms());
+        if !description.annex.outlives_expiry && is_expired() {
             return None;
         }
-        let hold = self.pin_parts(description);
-        let object = guard.into_object(description.clone(), location, hold);
+        let part_pins = self.pin_parts(description);
+        let object = guard.into_object(description.clone(), location, part_pins);
         let is_verified = match object.divided() {
             Some(_) if object.part_pins().is_none() => return None,
-            Some(divided) => object.are_parts_verified(divided, &(0..object.len())),
+            Some(layout) => object.are_parts_verified(layout, &(0..object.len())),
             None => description.is_verified_whole(),
         };
-        if object.len() <= self.verify_ahead && !is_verified {
+        if object.len() <= self.verify_ahead_bytes && !is_verified {
             return None;
         }
         object.note_use();

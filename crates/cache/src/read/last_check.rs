@@ -26,18 +26,18 @@ thread_local! {
 impl ReadSide {
     /// Records that this thread has just found `range` in memory and verified, so that [`Self::may_send`] can skip a second check.
     pub(super) fn note_sendable(&self, range: FileRange) {
-        let cache = std::ptr::from_ref(self).addr();
-        LAST.set(Some(PassedCheck { cache, range, ended: Instant::now() }));
+        let cache_address = std::ptr::from_ref(self).addr();
+        LAST.set(Some(PassedCheck { cache: cache_address, range, ended: Instant::now() }));
     }
 
     /// Whether `range` is verified and still in memory. Call it right before sending. Saves a system call if this thread has just checked
     /// the same range, unless memory is short.
     pub(crate) fn may_send(&self, range: FileRange) -> bool {
-        let is_this = |check: PassedCheck| {
+        let is_reusable = |check: PassedCheck| {
             (check.cache, check.range) == (std::ptr::from_ref(self).addr(), range)
                 && check.ended.elapsed() < MAX_AGE
         };
-        LAST.take().is_some_and(is_this) && !self.is_memory_short() || self.is_sendable(range)
+        LAST.take().is_some_and(is_reusable) && !self.is_memory_short() || self.is_sendable(range)
     }
 }
 

@@ -10,17 +10,21 @@ use super::side::ReadSide;
 use crate::zero_copy::FileRange;
 
 impl ReadSide {
-    /// Finds the open object whose body contains the file range `range`. Tries `likely` first, then the objects registered by
+    /// Finds the open object whose body contains the file range `range`. Tries `likely_owner` first, then the objects registered by
     /// [`Object::lend`].
-    pub(crate) fn owner_of(&self, likely: Option<&Object>, range: FileRange) -> Option<Object> {
-        if let Some(object) = likely.filter(|object| object.contains_file_range(range)) {
+    pub(crate) fn owner_of(
+        &self,
+        likely_owner: Option<&Object>,
+        range: FileRange,
+    ) -> Option<Object> {
+        if let Some(object) = likely_owner.filter(|object| object.contains_file_range(range)) {
             return Some(object.clone());
         }
         // Search a copy of the list, so that network threads do not wait for the lock during the search.
-        let objects = self.lent.lock().clone();
-        let open =
+        let objects = self.lent_objects.lock().clone();
+        let open_extents =
             objects.iter().filter_map(|object| object.upgrade()?.downcast::<PinnedExtent>().ok());
-        open.map(Object).find(|object| object.contains_file_range(range))
+        open_extents.map(Object).find(|object| object.contains_file_range(range))
     }
 }
 
@@ -29,15 +33,15 @@ impl Object {
     /// slice's pages, the cache needs the object to verify them again.
     #[doc(hidden)]
     pub fn lend(&self) {
-        if self.0.lent.swap(true, Ordering::Relaxed) {
+        if self.0.is_lent.swap(true, Ordering::Relaxed) {
             return;
         }
-        let mut objects = self.0.reads.lent.lock();
+        let mut objects = self.0.reads.lent_objects.lock();
         // Prune dropped objects before the list grows. This limits its length to a small multiple of the peak number of open objects.
         if objects.len() == objects.capacity() {
             objects.retain(|object| object.strong_count() > 0);
-            let open = objects.len();
-            objects.reserve(open);
+            let open_count = objects.len();
+            objects.reserve(open_count);
         }
         let object: Weak<PinnedExtent> = Arc::downgrade(&self.0);
         objects.push(object);

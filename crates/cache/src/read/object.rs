@@ -28,14 +28,14 @@ pub(super) struct PinnedExtent {
     pub(super) reads: Arc<ReadSide>,
     pub(super) description: Arc<Description>,
     pub(super) location: Location,
-    pub(super) leader: u32,
+    pub(super) first_region: u32,
     /// Whether readers must stop, because the object is damaged or unreadable, or was pinned too long while writers needed space.
-    pub(super) revoked: AtomicBool,
+    pub(super) is_revoked: AtomicBool,
     /// Whether [`Object::lend`] has registered this object as the owner of memory-mapped slices.
-    pub(super) lent: AtomicBool,
-    pub(super) since: Instant,
+    pub(super) is_lent: AtomicBool,
+    pub(super) pinned_at: Instant,
     /// Pins that stop the parts of a large body from being overwritten.
-    pub(super) hold: Option<PartPins>,
+    pub(super) part_pins: Option<PartPins>,
 }
 
 /// How long a reader may pin an object before the pin can be revoked. Pins are revoked only while writers are out of space.
@@ -46,7 +46,7 @@ pub(super) const HOT_READS_PER_TICK: u64 = 8;
 
 impl Drop for PinnedExtent {
     fn drop(&mut self) {
-        self.reads.catalog.segments.unpin(self.leader);
+        self.reads.catalog.segments.unpin(self.first_region);
     }
 }
 
@@ -81,41 +81,42 @@ impl Object {
     /// writers wait for space. Once true, it stays true.
     pub fn is_revoked(&self) -> bool {
         if self.0.reads.catalog.is_short_of_space()
-            && self.0.since.elapsed() > PIN_GRACE_PERIOD
+            && self.0.pinned_at.elapsed() > PIN_GRACE_PERIOD
             && !self.is_in_kept_segments()
         {
             // Make the revocation permanent, because the reader may not check this object again for a while.
-            self.0.revoked.store(true, Ordering::Relaxed);
+            self.0.is_revoked.store(true, Ordering::Relaxed);
         }
-        self.0.revoked.load(Ordering::Relaxed)
+        self.0.is_revoked.load(Ordering::Relaxed)
     }
 
     /// Whether this multi-part object is exempt from eviction, and stored entirely in segments set aside for exempt objects. If so,
     /// revoking its pin would free no space.
     fn is_in_kept_segments(&self) -> bool {
         let catalog = &self.0.reads.catalog;
-        let hold = self.part_pins().filter(|_| catalog.kept_until(&self.meta().key).is_some());
-        hold.is_some_and(|hold| {
+        let part_pins = self.part_pins().filter(|_| catalog.kept_until(&self.meta().key).is_some());
+        part_pins.is_some_and(|part_pins| {
             let map = &catalog.segments.space.lock().map;
-            let is_kept =
-                |leader| map.segment(leader).is_some_and(|segment| segment.kind.is_kept());
-            hold.places.segments.iter().all(|(leader, _)| is_kept(*leader))
+            let is_kept = |first_region| {
+                map.segment(first_region).is_some_and(|segment| segment.kind.is_kept())
+            };
+            part_pins.locations.segments.iter().all(|(first_region, _)| is_kept(*first_region))
         })
     }
 
     /// Removes the object from the cache and tells this handle's readers to stop. Used when the body can no longer be served in full.
-    pub(crate) fn remove_and_stop_readers(&self, why: Removal) {
-        self.0.revoked.store(true, Ordering::Relaxed);
-        self.0.reads.catalog.drop_unusable(&self.0.description, self.0.location, why);
+    pub(crate) fn remove_and_stop_readers(&self, reason: Removal) {
+        self.0.is_revoked.store(true, Ordering::Relaxed);
+        self.0.reads.catalog.drop_unusable(&self.0.description, self.0.location, reason);
     }
 
     /// Wraps a memory-mapped slice in [`Bytes`] that keep this object pinned.
     pub(crate) fn wrap_pinned(&self, slice: impl AsRef<[u8]> + Send + 'static) -> Bytes {
-        Bytes::from_owner(MappedBody { slice, _pinned: self.0.clone() })
+        Bytes::from_owner(MappedBody { slice, _pin: self.0.clone() })
     }
 
     pub(crate) fn part_pins(&self) -> Option<&PartPins> {
-        self.0.hold.as_ref()
+        self.0.part_pins.as_ref()
     }
 
     pub(crate) fn reads(&self) -> &Arc<ReadSide> {
@@ -133,8 +134,8 @@ impl Object {
         hash: u64,
         location: Location,
     ) -> Result<Self, CacheError> {
-        let (leader, seq) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
-        let guard = PinGuard::new(reads, leader);
+        let (first_region, seq) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
+        let guard = PinGuard::new(reads, first_region);
         let version = Version { unit: location.unit(), seq };
         let description = match reads.catalog.descriptions.find(version) {
             Some(description) => description,
@@ -166,7 +167,9 @@ impl Object {
                 Err(error) => error,
             };
             match reads.catalog.index.find(hash) {
-                Some(now) if !now.is_same_extent(location) => location = now,
+                Some(new_location) if !new_location.is_same_extent(location) => {
+                    location = new_location;
+                }
                 Some(_) if matches!(error, CacheError::Io { .. }) => return Err(error),
                 _ => return Ok(None),
             }
@@ -178,12 +181,16 @@ impl Object {
     pub(crate) fn with_pinned_parts(self) -> Self {
         let reads = self.reads();
         let description = self.description().clone();
-        let hold = reads.pin_parts(&description);
+        let part_pins = reads.pin_parts(&description);
         // Take a second pin for the new handle, because dropping `self` releases the first.
-        if hold.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.leader) {
+        if part_pins.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.first_region) {
             return self;
         }
-        PinGuard::new(reads, self.0.leader).into_object(description, self.0.location, hold)
+        PinGuard::new(reads, self.0.first_region).into_object(
+            description,
+            self.0.location,
+            part_pins,
+        )
     }
 
     pub(crate) fn location(&self) -> Location {
@@ -234,19 +241,19 @@ impl PinGuard<'_> {
         self,
         description: Arc<Description>,
         location: Location,
-        hold: Option<PartPins>,
+        part_pins: Option<PartPins>,
     ) -> Object {
-        let (reads, leader) = self.into_raw();
-        let since = Instant::now();
+        let (reads, first_region) = self.into_raw();
+        let pinned_at = Instant::now();
         Object(Arc::new(PinnedExtent {
             reads,
             description,
             location,
-            leader,
-            revoked: AtomicBool::new(false),
-            lent: AtomicBool::new(false),
-            since,
-            hold,
+            first_region,
+            is_revoked: AtomicBool::new(false),
+            is_lent: AtomicBool::new(false),
+            pinned_at,
+            part_pins,
         }))
     }
 }

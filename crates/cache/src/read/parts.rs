@@ -25,28 +25,30 @@ impl Object {
     /// Splits a body range at part boundaries. Yields each part's number and the range within that part.
     pub(crate) fn pieces(
         &self,
-        divided: DividedBody,
+        layout: DividedBody,
         range: &Range<u64>,
     ) -> impl Iterator<Item = Piece> + use<> {
         let len = self.len();
         let range = range.clone();
-        let mut at = range.start;
+        let mut offset = range.start;
         std::iter::from_fn(move || {
-            if at >= range.end {
+            if offset >= range.end {
                 return None;
             }
-            let part = divided.part_at(at, len);
-            let whole = divided.part_range(part, len);
-            let wanted = at - whole.start..range.end.min(whole.end) - whole.start;
-            at = whole.end;
-            Some((part, wanted))
+            let part = layout.part_at(offset, len);
+            let part_range = layout.part_range(part, len);
+            let range_in_part =
+                offset - part_range.start..range.end.min(part_range.end) - part_range.start;
+            offset = part_range.end;
+            Some((part, range_in_part))
         })
     }
 
     pub(super) fn part_location(&self, part: u64) -> Result<(Location, Version), CacheError> {
-        let place =
-            self.part_pins().and_then(|hold| hold.places.parts.get(usize::try_from(part).ok()?));
-        let (location, seq) = *place.ok_or(CacheError::Closed)?;
+        let entry = self
+            .part_pins()
+            .and_then(|part_pins| part_pins.locations.parts.get(usize::try_from(part).ok()?));
+        let (location, seq) = *entry.ok_or(CacheError::Closed)?;
         Ok((location, Version { unit: location.unit(), seq }))
     }
 
@@ -61,8 +63,8 @@ impl Object {
         location: Location,
     ) -> Result<Object, CacheError> {
         let reads = self.reads();
-        let (leader, _) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
-        let guard = PinGuard::new(reads, leader);
+        let (first_region, _) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
+        let guard = PinGuard::new(reads, first_region);
         Ok(guard.into_object(description, location, None))
     }
 
@@ -71,7 +73,7 @@ impl Object {
             return self.pin_part(description, self.part_location(part)?.0);
         }
         let object = self.clone();
-        let job = self.reads().disk.blocking.run(move || object.open_part_blocking(part));
+        let job = self.reads().disk.blocking_pool.run(move || object.open_part_blocking(part));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -81,15 +83,16 @@ impl Object {
         if let Some(description) = self.cached_part_header(part) {
             return self.pin_part(description, location);
         }
-        if let Some(divided) = self.divided() {
-            let body = divided.part_range(part, self.len());
+        if let Some(layout) = self.divided() {
+            let part_range = layout.part_range(part, self.len());
             let offset = location.unit() * UNIT_BYTES;
-            let len = large_extent_len(body.end - body.start);
+            let len = large_extent_len(part_range.end - part_range.start);
             self.reads().read_folios_of_part(FileRange { offset, len }, self.len());
         }
-        let found = self.open_part_uncached(part)?;
-        let shared = self.reads().catalog.descriptions.get_or_insert(found.description().clone());
-        self.pin_part(shared, location)
+        let part_object = self.open_part_uncached(part)?;
+        let cached_description =
+            self.reads().catalog.descriptions.get_or_insert(part_object.description().clone());
+        self.pin_part(cached_description, location)
     }
 
     /// Opens a body part without caching its header, so that a background scan does not displace frequently used headers. Blocks.
@@ -106,97 +109,102 @@ impl Object {
     }
 
     /// Whether a range is known to have been verified since the cache was opened.
-    pub(crate) fn are_parts_verified(&self, divided: DividedBody, range: &Range<u64>) -> bool {
-        self.pieces(divided, range).all(|(part, wanted)| {
+    pub(crate) fn are_parts_verified(&self, layout: DividedBody, range: &Range<u64>) -> bool {
+        self.pieces(layout, range).all(|(part, range_in_part)| {
             self.is_part_verified(part)
                 || self.cached_part_header(part).is_some_and(|description| {
-                    Description::windows(&wanted).all(|window| description.is_verified(window))
+                    Description::windows(&range_in_part)
+                        .all(|window| description.is_verified(window))
                 })
         })
     }
 
     fn is_part_verified(&self, part: u64) -> bool {
-        let Some(noted) = self.verified_flag(part) else { return false };
-        if !noted.load(Ordering::Acquire)
+        let Some(verified_flag) = self.verified_flag(part) else { return false };
+        if !verified_flag.load(Ordering::Acquire)
             && self
                 .cached_part_header(part)
                 .is_some_and(|description| description.is_verified_whole())
         {
-            noted.store(true, Ordering::Release);
+            verified_flag.store(true, Ordering::Release);
         }
-        noted.load(Ordering::Acquire)
+        verified_flag.load(Ordering::Acquire)
     }
 
     fn verified_flag(&self, part: u64) -> Option<&AtomicBool> {
-        self.part_pins()?.places.verified.get(usize::try_from(part).ok()?)
+        self.part_pins()?.locations.verified_flags.get(usize::try_from(part).ok()?)
     }
 
-    pub(crate) fn are_parts_ready(&self, divided: DividedBody, range: &Range<u64>) -> bool {
-        self.are_parts_verified(divided, range)
+    pub(crate) fn are_parts_ready(&self, layout: DividedBody, range: &Range<u64>) -> bool {
+        self.are_parts_verified(layout, range)
             && self
-                .pieces(divided, range)
-                .all(|(part, wanted)| self.is_part_sendable(part, &wanted))
+                .pieces(layout, range)
+                .all(|(part, range_in_part)| self.is_part_sendable(part, &range_in_part))
     }
 
-    fn is_part_sendable(&self, part: u64, wanted: &Range<u64>) -> bool {
-        self.file_range_of_piece(part, wanted).is_some_and(|place| self.reads().is_sendable(place))
+    fn is_part_sendable(&self, part: u64, range_in_part: &Range<u64>) -> bool {
+        self.file_range_of_piece(part, range_in_part)
+            .is_some_and(|file_range| self.reads().is_sendable(file_range))
     }
 
-    fn file_range_of_piece(&self, part: u64, wanted: &Range<u64>) -> Option<FileRange> {
-        let body = self.part_location(part).ok()?.0.unit() * UNIT_BYTES + BLOCK_BYTES;
-        Some(FileRange { offset: body + wanted.start, len: wanted.end - wanted.start })
+    fn file_range_of_piece(&self, part: u64, range_in_part: &Range<u64>) -> Option<FileRange> {
+        let body_offset = self.part_location(part).ok()?.0.unit() * UNIT_BYTES + BLOCK_BYTES;
+        Some(FileRange {
+            offset: body_offset + range_in_part.start,
+            len: range_in_part.end - range_in_part.start,
+        })
     }
 
     /// Returns where the bytes in `range` of a multi-part body are stored in the cache file. Returns `None` if `range` spans several parts.
     pub(crate) fn file_range_in_part(
         &self,
-        divided: DividedBody,
+        layout: DividedBody,
         range: &Range<u64>,
     ) -> Option<FileRange> {
-        let mut pieces = self.pieces(divided, range);
-        let (part, wanted) = pieces.next()?;
+        let mut pieces = self.pieces(layout, range);
+        let (part, range_in_part) = pieces.next()?;
         if pieces.next().is_some() {
             return None;
         }
-        self.file_range_of_piece(part, &wanted)
+        self.file_range_of_piece(part, &range_in_part)
     }
 
     /// Loads `range` of a multi-part body into memory, and verifies its checksums.
     pub(crate) async fn prepare_parts(
         &self,
-        divided: DividedBody,
+        layout: DividedBody,
         range: Range<u64>,
     ) -> Result<(), CacheError> {
-        self.prepare_runs(range, |run| self.are_parts_ready(divided, run)).await
+        self.prepare_runs(range, |run| self.are_parts_ready(layout, run)).await
     }
 
     /// Verifies the parts that were not verified since the cache was opened.
-    pub(crate) async fn verify_parts(&self, divided: DividedBody) -> Result<(), CacheError> {
-        self.prepare_runs(0..self.len(), |run| self.are_parts_verified(divided, run)).await
+    pub(crate) async fn verify_parts(&self, layout: DividedBody) -> Result<(), CacheError> {
+        self.prepare_runs(0..self.len(), |run| self.are_parts_verified(layout, run)).await
     }
 
     /// Copies `range` of a multi-part body into a new buffer. A range that spans several parts is copied on the blocking thread pool.
     pub(crate) async fn read_parts(
         &self,
-        divided: DividedBody,
+        layout: DividedBody,
         range: Range<u64>,
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
         self.check_range(&range)?;
-        let mut pieces = self.pieces(divided, &range);
+        let mut pieces = self.pieces(layout, &range);
         match (pieces.next(), pieces.next()) {
             (None, _) => Ok(Bytes::new()),
-            (Some((part, wanted)), None) => {
+            (Some((part, range_in_part)), None) => {
                 let part = self.open_part(part).await?;
-                part.read_inline(wanted, reason)
+                part.read_inline(range_in_part, reason)
                     .await
                     .map_err(|error| self.handle_part_error(error))
             }
             _ => {
                 let object = self.clone();
                 let mut buffer = self.buffer_for(&range)?;
-                let job = self.reads().disk.blocking.run(move || {
-                    object.fill_from_parts(divided, &range, &mut buffer)?;
+                let job = self.reads().disk.blocking_pool.run(move || {
+                    object.fill_from_parts(layout, &range, &mut buffer)?;
                     Ok::<_, CacheError>(buffer)
                 });
                 Ok(self.finish_copy(job.await.ok_or(CacheError::Closed)??, reason))
@@ -206,40 +214,40 @@ impl Object {
 
     pub(crate) fn prepare_parts_blocking(
         &self,
-        divided: DividedBody,
+        layout: DividedBody,
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
-        for (part, wanted) in self.pieces(divided, range) {
-            let found = self.open_part_blocking(part)?;
-            found
-                .prepare_inline_blocking(&wanted)
+        for (part, range_in_part) in self.pieces(layout, range) {
+            let part_object = self.open_part_blocking(part)?;
+            part_object
+                .prepare_inline_blocking(&range_in_part)
                 .map_err(|error| self.handle_part_error(error))?;
-            if let Some(noted) = self.verified_flag(part)
-                && found.description().is_verified_whole()
+            if let Some(verified_flag) = self.verified_flag(part)
+                && part_object.description().is_verified_whole()
             {
-                noted.store(true, Ordering::Release);
+                verified_flag.store(true, Ordering::Release);
             }
         }
         Ok(())
     }
 
-    /// Verifies the checksums of all body parts, for [`Object::verify_blocking`]. Calls `go_on` with the byte count after each step, and
+    /// Verifies the checksums of all body parts, for [`Object::verify_blocking`]. Calls `should_continue` with the byte count after each step, and
     /// stops early if it returns `false`.
     pub(crate) fn verify_parts_blocking(
         &self,
-        divided: DividedBody,
-        go_on: &mut dyn FnMut(u64) -> bool,
+        layout: DividedBody,
+        should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
-        let mut goes_on = true;
-        for (part, _) in self.pieces(divided, &(0..self.len())) {
+        let mut is_continuing = true;
+        for (part, _) in self.pieces(layout, &(0..self.len())) {
             let part = self.open_part_uncached(part)?;
-            let mut watched = |bytes| {
-                goes_on = go_on(bytes);
-                goes_on
+            let mut on_progress = |bytes| {
+                is_continuing = should_continue(bytes);
+                is_continuing
             };
-            part.verify_inline_blocking(&mut watched)
+            part.verify_inline_blocking(&mut on_progress)
                 .map_err(|error| self.handle_part_error(error))?;
-            if !goes_on {
+            if !is_continuing {
                 break;
             }
         }
@@ -258,9 +266,10 @@ impl Object {
     pub(super) fn part_number_containing(&self, range: FileRange) -> Option<u64> {
         // Compute each part's exact length, because the length stored in its `Location` is rounded up.
         let mut parts = self.pieces(self.divided()?, &(0..self.len()));
-        let part = parts.find(|(part, whole)| {
-            self.file_range_of_piece(*part, whole).is_some_and(|place| {
-                range.offset >= place.offset && range.offset - place.offset < place.len
+        let part = parts.find(|(part, range_in_part)| {
+            self.file_range_of_piece(*part, range_in_part).is_some_and(|file_range| {
+                range.offset >= file_range.offset
+                    && range.offset - file_range.offset < file_range.len
             })
         });
         Some(part?.0)
@@ -269,48 +278,49 @@ impl Object {
     /// Copies `range` of a multi-part body into `buffer`. Blocks.
     pub(crate) fn fill_from_parts(
         &self,
-        divided: DividedBody,
+        layout: DividedBody,
         range: &Range<u64>,
         buffer: &mut [u8],
     ) -> Result<(), CacheError> {
-        let mut filled = 0;
-        for (part, wanted) in self.pieces(divided, range) {
+        let mut filled_bytes = 0;
+        for (part, range_in_part) in self.pieces(layout, range) {
             let part = self.open_part_blocking(part)?;
-            let len = usize::try_from(wanted.end - wanted.start).unwrap_or(usize::MAX);
-            let room = buffer.get_mut(filled..filled + len).unwrap_or_default();
-            part.fill_inline_blocking(room, &wanted)
+            let len =
+                usize::try_from(range_in_part.end - range_in_part.start).unwrap_or(usize::MAX);
+            let destination = buffer.get_mut(filled_bytes..filled_bytes + len).unwrap_or_default();
+            part.fill_inline_blocking(destination, &range_in_part)
                 .map_err(|error| self.handle_part_error(error))?;
-            filled += len;
+            filled_bytes += len;
         }
         Ok(())
     }
 
     /// Returns a multi-part body as one slice, by memory-mapping its parts at adjacent addresses. Returns `None` if they cannot be mapped.
-    pub(crate) fn joined_bytes(&self, divided: DividedBody) -> Option<Bytes> {
-        let whole = 0..self.len();
+    pub(crate) fn joined_bytes(&self, layout: DividedBody) -> Option<Bytes> {
+        let body_range = 0..self.len();
         let reads = self.reads();
         let file = reads.disk.mapped_file()?;
-        let places = &self.part_pins()?.places;
-        let mut known = places.joined.lock();
-        if let Some(joined) = known.upgrade() {
-            return Some(self.wrap_pinned(JoinedBytes(joined)));
+        let locations = &self.part_pins()?.locations;
+        let mut cached_mapping = locations.joined_mapping.lock();
+        if let Some(mapping) = cached_mapping.upgrade() {
+            return Some(self.wrap_pinned(JoinedBytes(mapping)));
         }
-        if !reads.joined.has_room(places.parts.len()) {
+        if !reads.joined_maps.has_room(locations.parts.len()) {
             return None;
         }
         let ranges = self
-            .pieces(divided, &whole)
-            .map(|(part, wanted)| self.file_range_of_piece(part, &wanted));
-        let joined = match file.map_contiguous(&ranges.collect::<Option<Vec<_>>>()?) {
-            Ok(joined) => Arc::new(joined),
+            .pieces(layout, &body_range)
+            .map(|(part, range_in_part)| self.file_range_of_piece(part, &range_in_part));
+        let mapping = match file.map_contiguous(&ranges.collect::<Option<Vec<_>>>()?) {
+            Ok(mapping) => Arc::new(mapping),
             Err(error) => {
                 tracing::debug!(%error, "parts cannot be mapped side by side");
                 return None;
             }
         };
-        reads.joined.add(&joined);
-        *known = Arc::downgrade(&joined);
-        Some(self.wrap_pinned(JoinedBytes(joined)))
+        reads.joined_maps.add(&mapping);
+        *cached_mapping = Arc::downgrade(&mapping);
+        Some(self.wrap_pinned(JoinedBytes(mapping)))
     }
 
     pub(super) fn corrupt_error(&self) -> CacheError {

@@ -6,7 +6,7 @@ use crate::read::side::ReadSide;
 /// The owner of a memory-mapped [`bytes::Bytes`]. Holds the slice, and a pin that stops its disk space from being reused.
 pub(super) struct MappedBody<S, P> {
     pub(super) slice: S,
-    pub(super) _pinned: P,
+    pub(super) _pin: P,
 }
 
 impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
@@ -18,17 +18,17 @@ impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
 /// Releases a pin when it is dropped, unless [`Self::into_raw`] passed the pin on.
 pub(crate) struct PinGuard<'a> {
     reads: &'a Arc<ReadSide>,
-    pub(super) leader: u32,
+    pub(super) first_region: u32,
 }
 
 impl<'a> PinGuard<'a> {
-    pub(crate) fn new(reads: &'a Arc<ReadSide>, leader: u32) -> Self {
-        Self { reads, leader }
+    pub(crate) fn new(reads: &'a Arc<ReadSide>, first_region: u32) -> Self {
+        Self { reads, first_region }
     }
 
     /// Consumes the guard without unpinning. The caller must release the pin later.
     pub(super) fn into_raw(self) -> (Arc<ReadSide>, u32) {
-        let pin = (self.reads.clone(), self.leader);
+        let pin = (self.reads.clone(), self.first_region);
         std::mem::forget(self);
         pin
     }
@@ -36,6 +36,6 @@ impl<'a> PinGuard<'a> {
 
 impl Drop for PinGuard<'_> {
     fn drop(&mut self) {
-        self.reads.catalog.pins().unpin(self.leader);
+        self.reads.catalog.pins().unpin(self.first_region);
     }
 }

@@ -8,19 +8,19 @@ const PRESSURE_DURATION_MS: u64 = 60_000;
 #[derive(Debug, Default)]
 pub(crate) struct MemoryPressure {
     /// When a page eviction was last noticed, in milliseconds since the cache was opened. Zero means never.
-    dropped_ms: AtomicU64,
+    last_eviction_ms: AtomicU64,
 }
 
 impl MemoryPressure {
     /// Notes that the system has dropped pages that were in memory.
     pub(crate) fn note_dropped(&self, now_ms: u64) {
-        self.dropped_ms.store(now_ms.max(1), Ordering::Relaxed);
+        self.last_eviction_ms.store(now_ms.max(1), Ordering::Relaxed);
     }
 
     /// Whether there is memory pressure. Calls `now_ms` only if a page eviction was ever recorded.
     pub(crate) fn is_active(&self, now_ms: impl FnOnce() -> u64) -> bool {
-        let dropped_ms = self.dropped_ms.load(Ordering::Relaxed);
-        dropped_ms != 0 && now_ms().saturating_sub(dropped_ms) < PRESSURE_DURATION_MS
+        let last_eviction_ms = self.last_eviction_ms.load(Ordering::Relaxed);
+        last_eviction_ms != 0 && now_ms().saturating_sub(last_eviction_ms) < PRESSURE_DURATION_MS
     }
 }
 

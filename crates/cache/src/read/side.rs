@@ -21,18 +21,18 @@ pub(crate) struct ReadSide {
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) zero_copy: ZeroCopyManager,
-    pub(crate) joined: JoinedMaps,
+    pub(crate) joined_maps: JoinedMaps,
     /// The open objects that have handed out memory-mapped slices (see `lent.rs`). Stored as `dyn Any` to avoid a circular import.
-    pub(super) lent: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
-    pub(super) kept: SmallBodyCache,
+    pub(super) lent_objects: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
+    pub(super) small_bodies: SmallBodyCache,
     pub(super) pressure: MemoryPressure,
     pub(super) bad_sectors: Mutex<BadSectors>,
     /// File offset of the last body part whose header was read from disk. Used to detect sequential reads (see `folios.rs`).
     pub(super) last_cold_part: AtomicU64,
     /// Objects of up to this many bytes are verified whole when they are opened.
-    pub(super) verify_ahead: u64,
+    pub(super) verify_ahead_bytes: u64,
     /// When the cache was opened.
-    opened: Instant,
+    opened_at: Instant,
 }
 
 impl ReadSide {
@@ -40,21 +40,21 @@ impl ReadSide {
         disk: Arc<Disk>,
         catalog: Arc<Catalog>,
         zero_copy: ZeroCopyManager,
-        verify_ahead: u64,
-        opened: Instant,
+        verify_ahead_bytes: u64,
+        opened_at: Instant,
     ) -> Self {
         Self {
             disk,
             catalog,
             zero_copy,
-            joined: JoinedMaps::default(),
-            lent: Mutex::default(),
-            kept: SmallBodyCache::default(),
+            joined_maps: JoinedMaps::default(),
+            lent_objects: Mutex::default(),
+            small_bodies: SmallBodyCache::default(),
             pressure: MemoryPressure::default(),
             bad_sectors: Mutex::default(),
             last_cold_part: AtomicU64::default(),
-            verify_ahead,
-            opened,
+            verify_ahead_bytes,
+            opened_at,
         }
     }
 
@@ -75,8 +75,9 @@ impl ReadSide {
         self.pressure.is_active(|| self.uptime_ms(Instant::now()))
     }
 
-    /// Milliseconds from the opening of the cache to `then`.
-    pub(crate) fn uptime_ms(&self, then: Instant) -> u64 {
-        u64::try_from(then.saturating_duration_since(self.opened).as_millis()).unwrap_or(u64::MAX)
+    /// Milliseconds from the opening of the cache to `instant`.
+    pub(crate) fn uptime_ms(&self, instant: Instant) -> u64 {
+        u64::try_from(instant.saturating_duration_since(self.opened_at).as_millis())
+            .unwrap_or(u64::MAX)
     }
 }

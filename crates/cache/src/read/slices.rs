@@ -10,7 +10,7 @@ use super::object::Object;
 pub struct Slices {
     pub(super) object: Object,
     /// The mapping of the whole cache file. Only ranges within the object's body are handed out.
-    pub(super) file: Bytes,
+    pub(super) file_mapping: Bytes,
 }
 
 impl std::fmt::Debug for Slices {
@@ -27,12 +27,12 @@ impl Slices {
         if range.is_empty() || range.end > self.object.len() {
             return range.is_empty().then(Bytes::new);
         }
-        let place = match self.object.divided() {
-            Some(divided) => self.object.file_range_in_part(divided, &range)?,
+        let file_range = match self.object.divided() {
+            Some(layout) => self.object.file_range_in_part(layout, &range)?,
             None => self.object.0.to_file_range(&range),
         };
-        let start = usize::try_from(place.offset).ok()?;
-        let end = start.checked_add(usize::try_from(place.len).ok()?)?;
-        (end <= self.file.len()).then(|| self.file.slice(start..end))
+        let start = usize::try_from(file_range.offset).ok()?;
+        let end = start.checked_add(usize::try_from(file_range.len).ok()?)?;
+        (end <= self.file_mapping.len()).then(|| self.file_mapping.slice(start..end))
     }
 }

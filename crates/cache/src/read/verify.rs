@@ -38,17 +38,20 @@ pub(super) enum WaitPolicy {
 impl PinnedExtent {
     /// The file range that holds a range of the body.
     pub(super) fn to_file_range(&self, range: &Range<u64>) -> FileRange {
-        FileRange { offset: self.description.body + range.start, len: range.end - range.start }
+        FileRange {
+            offset: self.description.body_offset + range.start,
+            len: range.end - range.start,
+        }
     }
 
-    /// Translates the file range `part` to a body range. Returns `None` if `part` is not within this extent's body.
-    pub(super) fn to_body_range(&self, part: FileRange) -> Option<Range<u64>> {
+    /// Translates the file range `file_range` to a body range. Returns `None` if `file_range` is not within this extent's body.
+    pub(super) fn to_body_range(&self, file_range: FileRange) -> Option<Range<u64>> {
         if self.description.annex.divided.is_some() {
             // This extent holds only metadata, because the body is stored in separate parts.
             return None;
         }
-        let start = part.offset.checked_sub(self.description.body)?;
-        let end = start.checked_add(part.len)?;
+        let start = file_range.offset.checked_sub(self.description.body_offset)?;
+        let end = start.checked_add(file_range.len)?;
         (end <= self.description.meta.len).then_some(start..end)
     }
 
@@ -67,14 +70,16 @@ impl PinnedExtent {
     pub(super) fn verify_if_in_memory(&self) -> Result<bool, CacheError> {
         let description = &self.description;
         let len = description.meta.len;
-        let is_short = len <= SHORT_BODY_BYTES && description.trailer == description.body + len;
+        let is_short =
+            len <= SHORT_BODY_BYTES && description.trailer_offset == description.body_offset + len;
         if description.is_verified_whole() || !is_short {
             return Ok(description.is_verified_whole());
         }
         let len = usize::try_from(len).unwrap_or(CHUNK_BYTES);
         self.note_pack_tail();
-        let read = self.reads.read_if_in_memory(description.body, len + description.trailer_len());
-        let Some(bytes) = read? else { return Ok(false) };
+        let result =
+            self.reads.read_if_in_memory(description.body_offset, len + description.trailer_len());
+        let Some(bytes) = result? else { return Ok(false) };
         self.parse_and_cache_sums(&bytes[len..])?;
         self.check_chunk(0, &bytes[..len])?;
         description.set_verified(0);
@@ -87,17 +92,17 @@ impl PinnedExtent {
         &self,
         buffer: &mut [u8],
         range: &Range<u64>,
-        wait: WaitPolicy,
+        wait_policy: WaitPolicy,
     ) -> Result<bool, CacheError> {
         if range.is_empty() {
             return Ok(true);
         }
-        if wait == WaitPolicy::Never
-            && !(self.was_verified(range) && self.description.sums.get().is_some())
+        if wait_policy == WaitPolicy::Never
+            && !(self.was_verified(range) && self.description.checksums.get().is_some())
         {
             return Ok(false);
         }
-        if !self.read(buffer, range.start, wait)? {
+        if !self.read(buffer, range.start, wait_policy)? {
             return Ok(false);
         }
         // Skip the checksums if the pages are still the verified ones. Test that after the copy, so that any page eviction before the copy
@@ -109,52 +114,60 @@ impl PinnedExtent {
         {
             return Ok(true);
         }
-        self.check_copy(buffer, range, wait)
+        self.check_copy(buffer, range, wait_policy)
     }
 
     /// Verifies `copy`, which holds the body range `range`, against the per-chunk checksums. A partly covered chunk is read in full.
-    /// Returns `false` if that needs a disk read that `wait` forbids, and an error on a mismatch.
+    /// Returns `false` if that needs a disk read that `wait_policy` forbids, and an error on a mismatch.
     fn check_copy(
         &self,
         copy: &[u8],
         range: &Range<u64>,
-        wait: WaitPolicy,
+        wait_policy: WaitPolicy,
     ) -> Result<bool, CacheError> {
-        let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
+        let to_usize = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         for chunk in range.start / CHUNK..range.end.div_ceil(CHUNK) {
-            let whole = chunk * CHUNK..((chunk + 1) * CHUNK).min(self.description.meta.len);
-            let start = whole.start.max(range.start);
-            let end = whole.end.min(range.end);
-            let copied = &copy[index(start - range.start)..index(end - range.start)];
-            if (start..end) == whole {
+            let chunk_range = chunk * CHUNK..((chunk + 1) * CHUNK).min(self.description.meta.len);
+            let start = chunk_range.start.max(range.start);
+            let end = chunk_range.end.min(range.end);
+            let copied = &copy[to_usize(start - range.start)..to_usize(end - range.start)];
+            if (start..end) == chunk_range {
                 self.check_chunk(chunk, copied)?;
                 continue;
             }
-            let mut buffer = self.reads.disk.short_buffer(index(whole.end - whole.start))?;
-            buffer.set_len(index(whole.end - whole.start))?;
-            if !self.read(&mut buffer, whole.start, wait)? {
+            let mut buffer =
+                self.reads.disk.short_buffer(to_usize(chunk_range.end - chunk_range.start))?;
+            buffer.set_len(to_usize(chunk_range.end - chunk_range.start))?;
+            if !self.read(&mut buffer, chunk_range.start, wait_policy)? {
                 return Ok(false);
             }
             self.check_chunk(chunk, &buffer)?;
-            if buffer[index(start - whole.start)..index(end - whole.start)] != *copied {
+            if buffer[to_usize(start - chunk_range.start)..to_usize(end - chunk_range.start)]
+                != *copied
+            {
                 return Err(self.corrupt_error());
             }
         }
         Ok(true)
     }
 
-    /// Reads the body at offset `start` into `buffer`, without verifying it. Returns `false` if that would need a disk read that `wait`
+    /// Reads the body at offset `start` into `buffer`, without verifying it. Returns `false` if that would need a disk read that `wait_policy`
     /// forbids.
-    fn read(&self, buffer: &mut [u8], start: u64, wait: WaitPolicy) -> Result<bool, CacheError> {
+    fn read(
+        &self,
+        buffer: &mut [u8],
+        start: u64,
+        wait_policy: WaitPolicy,
+    ) -> Result<bool, CacheError> {
         let device = &self.reads.disk.device;
-        let offset = self.description.body + start;
-        if wait == WaitPolicy::ForDisk {
+        let offset = self.description.body_offset + start;
+        if wait_policy == WaitPolicy::ForDisk {
             self.read_from_disk(buffer, offset)?;
             return Ok(true);
         }
         // Treat an error as "not in memory". The caller then does a blocking read, which diagnoses the error.
-        let had = device.read_now(buffer, offset).unwrap_or(None);
-        if had.is_some_and(|had| had < buffer.len()) {
+        let read_len = device.read_now(buffer, offset).unwrap_or(None);
+        if read_len.is_some_and(|read_len| read_len < buffer.len()) {
             if self.reads.disk.mapped_file().is_some() {
                 // Report the page eviction now. `load_and_verify` will count the cold read, but the pages may be back in memory by then.
                 self.note_page_dropped();
@@ -164,20 +177,20 @@ impl PinnedExtent {
             // Reset the stall detector, because `read_now` started a disk read of the missing pages but did not block on it.
             stall::reset_baseline();
         }
-        Ok(had == Some(buffer.len()))
+        Ok(read_len == Some(buffer.len()))
     }
 
-    /// Loads the file range `part` into the page cache, without verifying it. Used for ranges outside this object's body.
-    pub(super) fn page_in_unverified(&self, part: FileRange) -> Result<(), CacheError> {
+    /// Loads the file range `file_range` into the page cache, without verifying it. Used for ranges outside this object's body.
+    pub(super) fn page_in_unverified(&self, file_range: FileRange) -> Result<(), CacheError> {
         let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
-        let mut at = part.offset;
-        let end = part.offset.saturating_add(part.len);
-        while at < end {
-            let len = usize::try_from(end - at).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+        let mut offset = file_range.offset;
+        let end = file_range.offset.saturating_add(file_range.len);
+        while offset < end {
+            let len = usize::try_from(end - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
             buffer.set_len(len)?;
-            let read = self.reads.disk.device.read_at(&mut buffer, at);
-            read.map_err(|source| self.reads.disk.io_error("reading an object", source))?;
-            at += len as u64;
+            let result = self.reads.disk.device.read_at(&mut buffer, offset);
+            result.map_err(|source| self.reads.disk.io_error("reading an object", source))?;
+            offset += len as u64;
         }
         Ok(())
     }
@@ -186,28 +199,30 @@ impl PinnedExtent {
     /// instead of causing a SIGBUS later.
     pub(super) fn load_and_verify(&self, range: &Range<u64>) -> Result<(), CacheError> {
         for window in Description::windows(range) {
-            let bytes = self.description.window(window);
-            if self.is_ready(&bytes) {
+            let window_range = self.description.window(window);
+            if self.is_ready(&window_range) {
                 continue;
             }
-            let _checking = self.description.checking.lock();
+            let _guard = self.description.verify_lock.lock();
             // Check again, because another reader may have verified the window while this thread waited for the lock.
-            if self.is_ready(&bytes) {
+            if self.is_ready(&window_range) {
                 continue;
             }
             let file = self.reads.disk.mapped_file();
-            let place = self.to_file_range(&bytes);
-            if self.was_verified(&bytes) && file.is_some_and(|file| !file.is_resident(place)) {
+            let file_range = self.to_file_range(&window_range);
+            if self.was_verified(&window_range)
+                && file.is_some_and(|file| !file.is_resident(file_range))
+            {
                 self.note_page_dropped();
             }
             self.note_pack_tail();
             self.reads.zero_copy.count_cold();
             if self.description.meta.len < CHUNK {
-                self.reads.disk.frames().budget.note_small_miss(place.len + BLOCK_BYTES);
+                self.reads.disk.frames().budget.note_small_miss(file_range.len + BLOCK_BYTES);
             }
-            self.read_ahead(bytes.start, range.end.max(bytes.end));
+            self.read_ahead(window_range.start, range.end.max(window_range.end));
             match file {
-                Some(file) => file.verify(place, || self.check_window(window))?,
+                Some(file) => file.verify(file_range, || self.check_window(window))?,
                 None => self.check_window(window)?,
             }
         }
@@ -218,7 +233,7 @@ impl PinnedExtent {
     /// the page cache, which must not be mistaken for memory pressure. Call this before reading the body.
     fn note_pack_tail(&self) {
         let description = &self.description;
-        let mark = self.reads.disk.pack_tail.mark(description.body + description.meta.len);
+        let mark = self.reads.disk.pack_tail.mark(description.body_offset + description.meta.len);
         description.tail_mark.store(mark.map_or(0, NonZeroU64::get), Ordering::Relaxed);
     }
 
@@ -240,20 +255,22 @@ impl PinnedExtent {
         {
             return;
         }
-        for at in (from..end).step_by(READ_AHEAD_BYTES) {
-            let len = (end - at).min(READ_AHEAD_BYTES as u64);
-            file.will_need(self.description.body + at, len);
+        for offset in (from..end).step_by(READ_AHEAD_BYTES) {
+            let len = (end - offset).min(READ_AHEAD_BYTES as u64);
+            file.will_need(self.description.body_offset + offset, len);
         }
     }
 
     /// Reads the 1 MiB body range with index `window`, and verifies its checksums. Blocks.
     pub(super) fn check_window(&self, window: u64) -> Result<(), CacheError> {
-        let bytes = self.description.window(window);
+        let window_range = self.description.window(window);
         let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
-        for at in bytes.clone().step_by(CHUNK_BYTES) {
-            buffer.set_len(usize::try_from((bytes.end - at).min(CHUNK)).unwrap_or(CHUNK_BYTES))?;
-            self.read(&mut buffer, at, WaitPolicy::ForDisk)?;
-            self.check_chunk(at / CHUNK, &buffer)?;
+        for offset in window_range.clone().step_by(CHUNK_BYTES) {
+            buffer.set_len(
+                usize::try_from((window_range.end - offset).min(CHUNK)).unwrap_or(CHUNK_BYTES),
+            )?;
+            self.read(&mut buffer, offset, WaitPolicy::ForDisk)?;
+            self.check_chunk(offset / CHUNK, &buffer)?;
         }
         self.description.set_verified(window);
         Ok(())
@@ -261,11 +278,11 @@ impl PinnedExtent {
 
     /// Verifies `bytes` against the checksum of chunk number `chunk`. Blocks if the checksums must be loaded first.
     fn check_chunk(&self, chunk: u64, bytes: &[u8]) -> Result<(), CacheError> {
-        let sums = match self.description.sums.get() {
-            Some(sums) => sums,
+        let checksums = match self.description.checksums.get() {
+            Some(checksums) => checksums,
             None => self.load_sums()?,
         };
-        let expected = usize::try_from(chunk).ok().and_then(|chunk| sums.get(chunk));
+        let expected = usize::try_from(chunk).ok().and_then(|chunk| checksums.get(chunk));
         if expected == Some(&crc32c(bytes).to_le_bytes()) {
             Ok(())
         } else {
@@ -276,13 +293,13 @@ impl PinnedExtent {
     fn load_sums(&self) -> Result<&[[u8; 4]], CacheError> {
         let description = &self.description;
         let mut trailer = vec![0; description.trailer_len()];
-        self.read_from_disk(&mut trailer, description.trailer)?;
+        self.read_from_disk(&mut trailer, description.trailer_offset)?;
         self.parse_and_cache_sums(&trailer)
     }
 
     fn parse_and_cache_sums(&self, trailer: &[u8]) -> Result<&[[u8; 4]], CacheError> {
-        let sums = self.description.parse_sums(trailer).ok_or_else(|| self.corrupt_error())?;
-        Ok(self.description.sums.get_or_init(|| sums.into()))
+        let checksums = self.description.parse_sums(trailer).ok_or_else(|| self.corrupt_error())?;
+        Ok(self.description.checksums.get_or_init(|| checksums.into()))
     }
 
     fn corrupt_error(&self) -> CacheError {
@@ -305,7 +322,7 @@ impl PinnedExtent {
 
     /// Drops the object, so that the next reader gets a miss.
     fn drop_damaged(&self) {
-        self.revoked.store(true, Ordering::Relaxed);
+        self.is_revoked.store(true, Ordering::Relaxed);
         self.reads.catalog.drop_unusable(&self.description, self.location, Removal::Corrupt);
     }
 }

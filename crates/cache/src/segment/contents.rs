@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 /// The key hashes stored in each segment, and the set of changed segments that the eviction policy must re-evaluate.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentContents {
-    by_leader: HashMap<u32, SegmentHashes>,
-    changed: BTreeSet<u32>,
+    by_first_region: HashMap<u32, SegmentHashes>,
+    changed_segments: BTreeSet<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -13,59 +13,59 @@ struct SegmentHashes {
     /// The key hashes of all objects and body parts in the segment, plus stale hashes that are not pruned yet.
     hashes: Vec<u64>,
     /// Number of stale entries in `hashes`, whose objects were removed or moved out of the segment.
-    outdated: usize,
+    stale_count: usize,
 }
 
 /// Number of extra stale hashes that a segment's list may hold, so that a short list is not pruned on every removal.
 const STALE_HASH_SLACK: usize = 16;
 
 impl SegmentContents {
-    /// Adds the key hash `hash` to a segment's list. `leader` identifies the segment by its first region (allocation unit).
-    pub(crate) fn add(&mut self, leader: u32, hash: u64) {
-        let hashes = &mut self.by_leader.entry(leader).or_default().hashes;
+    /// Adds the key hash `hash` to a segment's list. `first_region` identifies the segment by its first region (allocation unit).
+    pub(crate) fn add(&mut self, first_region: u32, hash: u64) {
+        let hashes = &mut self.by_first_region.entry(first_region).or_default().hashes;
         if hashes.len() == hashes.capacity() {
             // Grow by an eighth, because the default doubling would waste a third of the memory.
             hashes.reserve_exact(hashes.len() / 8 + 4);
         }
         hashes.push(hash);
-        self.note_changed(leader);
+        self.note_changed(first_region);
     }
 
-    /// Records that an entry has left the segment identified by `leader`. Its hash is removed lazily: once about half of the segment's list
-    /// is stale, only the hashes that satisfy `is_here` are retained. Without this pruning, overwrites would grow the list without bound.
-    pub(crate) fn remove(&mut self, leader: u32, is_here: impl Fn(u64) -> bool) {
-        self.note_changed(leader);
-        let Some(listed) = self.by_leader.get_mut(&leader) else { return };
-        listed.outdated += 1;
-        if listed.outdated > listed.hashes.len() / 2 + STALE_HASH_SLACK {
-            listed.hashes.retain(|hash| is_here(*hash));
-            listed.hashes.sort_unstable();
-            listed.hashes.dedup();
-            listed.hashes.shrink_to_fit();
-            listed.outdated = 0;
+    /// Records that an entry has left the segment identified by `first_region`. Its hash is removed lazily: once about half of the segment's list
+    /// is stale, only the hashes that satisfy `is_in_segment` are retained. Without this pruning, overwrites would grow the list without bound.
+    pub(crate) fn remove(&mut self, first_region: u32, is_in_segment: impl Fn(u64) -> bool) {
+        self.note_changed(first_region);
+        let Some(segment) = self.by_first_region.get_mut(&first_region) else { return };
+        segment.stale_count += 1;
+        if segment.stale_count > segment.hashes.len() / 2 + STALE_HASH_SLACK {
+            segment.hashes.retain(|hash| is_in_segment(*hash));
+            segment.hashes.sort_unstable();
+            segment.hashes.dedup();
+            segment.hashes.shrink_to_fit();
+            segment.stale_count = 0;
         }
     }
 
     /// Forgets a segment that was freed.
-    pub(crate) fn clear(&mut self, leader: u32) {
-        self.by_leader.remove(&leader);
-        self.note_changed(leader);
+    pub(crate) fn clear(&mut self, first_region: u32) {
+        self.by_first_region.remove(&first_region);
+        self.note_changed(first_region);
     }
 
-    /// The key hashes of the objects and body parts in a segment. `leader` identifies the segment by its first region (allocation unit).
+    /// The key hashes of the objects and body parts in a segment. `first_region` identifies the segment by its first region (allocation unit).
     /// May include stale and duplicate hashes.
-    pub(crate) fn hashes(&self, leader: u32) -> &[u64] {
-        self.by_leader.get(&leader).map_or(&[], |listed| &listed.hashes)
+    pub(crate) fn hashes(&self, first_region: u32) -> &[u64] {
+        self.by_first_region.get(&first_region).map_or(&[], |segment| &segment.hashes)
     }
 
-    pub(crate) fn note_changed(&mut self, leader: u32) {
-        self.changed.insert(leader);
+    pub(crate) fn note_changed(&mut self, first_region: u32) {
+        self.changed_segments.insert(first_region);
     }
 
     /// Takes the next segment that was opened, freed or modified, so that the eviction policy can re-evaluate it. Returns the segment's
     /// first region.
     pub(crate) fn next_changed(&mut self) -> Option<u32> {
-        self.changed.pop_first()
+        self.changed_segments.pop_first()
     }
 }
 

@@ -9,36 +9,36 @@ pub(super) struct FreeRuns {
     ends: BTreeMap<u32, u32>,
     /// The free runs as `(length, first region)`, ordered for best-fit search.
     by_len: BTreeSet<(u32, u32)>,
-    regions: u32,
+    region_count: u32,
 }
 
 impl FreeRuns {
     /// Number of free regions.
     pub(super) fn regions(&self) -> u32 {
-        self.regions
+        self.region_count
     }
 
-    /// Finds the shortest free run of at least `regions` regions, and returns its start. Best fit saves the longer runs for large objects.
-    pub(super) fn best_fit(&self, regions: u32) -> Option<u32> {
-        self.by_len.range((regions, 0)..).next().map(|(_, start)| *start)
+    /// Finds the shortest free run of at least `region_count` regions, and returns its start. Best fit saves the longer runs for large objects.
+    pub(super) fn best_fit(&self, region_count: u32) -> Option<u32> {
+        self.by_len.range((region_count, 0)..).next().map(|(_, start)| *start)
     }
 
     /// Marks the regions in `run` as free, merging them with adjacent free runs.
     pub(super) fn mark_free(&mut self, mut run: Range<u32>) {
-        if let Some(before) = run.start.checked_sub(1).and_then(|last| self.remove_at(last)) {
-            run.start = before.start;
+        if let Some(previous_run) = run.start.checked_sub(1).and_then(|last| self.remove_at(last)) {
+            run.start = previous_run.start;
         }
-        if let Some(after) = self.remove_at(run.end) {
-            run.end = after.end;
+        if let Some(next_run) = self.remove_at(run.end) {
+            run.end = next_run.end;
         }
         self.insert(run);
     }
 
     /// Marks the regions in `run` as used. All of them must be free.
     pub(super) fn mark_used(&mut self, run: Range<u32>) {
-        if let Some(whole) = self.remove_at(run.start) {
-            self.insert(whole.start..run.start);
-            self.insert(run.end..whole.end);
+        if let Some(free_run) = self.remove_at(run.start) {
+            self.insert(free_run.start..run.start);
+            self.insert(run.end..free_run.end);
         }
     }
 
@@ -46,7 +46,7 @@ impl FreeRuns {
         if !run.is_empty() {
             self.ends.insert(run.start, run.end);
             self.by_len.insert((run.end - run.start, run.start));
-            self.regions += run.end - run.start;
+            self.region_count += run.end - run.start;
         }
     }
 
@@ -56,7 +56,7 @@ impl FreeRuns {
             self.ends.range(..=region).next_back().filter(|(_, end)| **end > region)?;
         self.ends.remove(&start);
         self.by_len.remove(&(end - start, start));
-        self.regions -= end - start;
+        self.region_count -= end - start;
         Some(start..end)
     }
 }

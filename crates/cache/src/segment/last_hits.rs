@@ -7,37 +7,42 @@ use std::time::{Duration, Instant};
 pub(crate) struct LastHits {
     start: Instant,
     /// The time of each segment's last hit, as milliseconds since `start` plus 1. Zero means no hit.
-    ticks: Box<[AtomicU64]>,
+    hit_times_ms: Box<[AtomicU64]>,
 }
 
 impl LastHits {
-    pub(crate) fn new(regions: u32) -> Self {
-        Self { start: Instant::now(), ticks: (0..regions).map(|_| AtomicU64::new(0)).collect() }
+    pub(crate) fn new(region_count: u32) -> Self {
+        Self {
+            start: Instant::now(),
+            hit_times_ms: (0..region_count).map(|_| AtomicU64::new(0)).collect(),
+        }
     }
 
-    /// Records a cache hit in a segment (a unit of eviction). `leader` identifies the segment by the number of its first region in the
+    /// Records a cache hit in a segment (a unit of eviction). `first_region` identifies the segment by the number of its first region in the
     /// cache file. The caller must hold a pin on the segment.
-    pub(crate) fn record(&self, leader: u32, at: Instant) {
-        let since_start = at.saturating_duration_since(self.start);
-        let now = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;
-        let last = &self.ticks[leader as usize];
+    pub(crate) fn record(&self, first_region: u32, hit_at: Instant) {
+        let since_start = hit_at.saturating_duration_since(self.start);
+        let hit_ms = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;
+        let last_hit_ms = &self.hit_times_ms[first_region as usize];
         // Write only if the time has advanced, so that most hits just read this cache line, which all threads share.
-        if last.load(Ordering::Relaxed) < now {
-            last.store(now, Ordering::Relaxed);
+        if last_hit_ms.load(Ordering::Relaxed) < hit_ms {
+            last_hit_ms.store(hit_ms, Ordering::Relaxed);
         }
     }
 
     /// Clears a segment's last hit. Call it before the segment is reused.
-    pub(crate) fn forget(&self, leader: u32) {
-        self.ticks[leader as usize].store(0, Ordering::Relaxed);
+    pub(crate) fn forget(&self, first_region: u32) {
+        self.hit_times_ms[first_region as usize].store(0, Ordering::Relaxed);
     }
 
-    /// Returns a predicate that takes a segment's first region, and tells whether the segment was hit within the last `time` (to within 1
+    /// Returns a predicate that takes a segment's first region, and tells whether the segment was hit within the last `period` (to within 1
     /// ms).
-    pub(crate) fn hit_within(&self, time: Duration) -> impl Fn(u32) -> bool + '_ {
-        let before =
-            self.start.elapsed().checked_sub(time).map_or(0, |elapsed| elapsed.as_millis() + 1);
-        move |leader| u128::from(self.ticks[leader as usize].load(Ordering::Relaxed)) > before
+    pub(crate) fn hit_within(&self, period: Duration) -> impl Fn(u32) -> bool + '_ {
+        let cutoff_ms =
+            self.start.elapsed().checked_sub(period).map_or(0, |elapsed| elapsed.as_millis() + 1);
+        move |first_region| {
+            u128::from(self.hit_times_ms[first_region as usize].load(Ordering::Relaxed)) > cutoff_ms
+        }
     }
 }
 

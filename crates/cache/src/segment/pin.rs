@@ -50,10 +50,10 @@ pub(crate) struct PinTable {
 }
 
 impl PinTable {
-    pub(crate) fn new(regions: u32) -> Self {
+    pub(crate) fn new(region_count: u32) -> Self {
         Self {
-            words: (0..regions).map(|_| AtomicU64::new(FREE)).collect(),
-            leaders: (0..regions).map(AtomicU32::new).collect(),
+            words: (0..region_count).map(|_| AtomicU64::new(FREE)).collect(),
+            leaders: (0..region_count).map(AtomicU32::new).collect(),
             of_parts: AtomicU64::new(0),
         }
     }
@@ -62,120 +62,124 @@ impl PinTable {
     /// segment. `seq_low` holds the expected low bits of the segment's sequence number. Returns `(first region, full sequence number)`.
     /// Pass that first region to [`Self::unpin`].
     pub(crate) fn try_pin(&self, region: u32, seq_low: u64) -> Option<(u32, u64)> {
-        let leader_of = self.leaders.get(region as usize)?;
-        let leader = leader_of.load(Ordering::Acquire);
-        let word = self.words.get(leader as usize)?;
-        let before = word.fetch_add(PIN_ONE, Ordering::AcqRel);
-        let seq = before & SEQ_MASK;
-        let fits = state(before) != FREE
+        let first_region_slot = self.leaders.get(region as usize)?;
+        let first_region = first_region_slot.load(Ordering::Acquire);
+        let word = self.words.get(first_region as usize)?;
+        let old_word = word.fetch_add(PIN_ONE, Ordering::AcqRel);
+        let seq = old_word & SEQ_MASK;
+        let is_valid = state(old_word) != FREE
             && seq & ((1 << SEQ_LOW_BITS) - 1) == seq_low
-            && pins(before) < MAX_PINS
-            && leader_of.load(Ordering::Acquire) == leader;
-        if fits {
-            return Some((leader, seq));
+            && pins(old_word) < MAX_PINS
+            && first_region_slot.load(Ordering::Acquire) == first_region;
+        if is_valid {
+            return Some((first_region, seq));
         }
         word.fetch_sub(PIN_ONE, Ordering::AcqRel);
         None
     }
 
-    /// Pins the segment that starts at region `leader`. Returns `false` if the segment is free or has too many pins. The caller must hold
+    /// Pins the segment that starts at region `first_region`. Returns `false` if the segment is free or has too many pins. The caller must hold
     /// the allocator's lock or another pin, so that the segment cannot have been reused.
-    pub(crate) fn pin_leader(&self, leader: u32) -> bool {
-        let word = &self.words[leader as usize];
-        let before = word.fetch_add(PIN_ONE, Ordering::AcqRel);
-        if state(before) != FREE && pins(before) < MAX_PINS {
+    pub(crate) fn pin_leader(&self, first_region: u32) -> bool {
+        let word = &self.words[first_region as usize];
+        let old_word = word.fetch_add(PIN_ONE, Ordering::AcqRel);
+        if state(old_word) != FREE && pins(old_word) < MAX_PINS {
             return true;
         }
         word.fetch_sub(PIN_ONE, Ordering::AcqRel);
         false
     }
 
-    /// Releases a pin taken by [`Self::try_pin`] or [`Self::pin_leader`]. `leader` identifies the segment by its first region.
-    pub(crate) fn unpin(&self, leader: u32) {
-        self.words[leader as usize].fetch_sub(PIN_ONE, Ordering::AcqRel);
+    /// Releases a pin taken by [`Self::try_pin`] or [`Self::pin_leader`]. `first_region` identifies the segment by its first region.
+    pub(crate) fn unpin(&self, first_region: u32) {
+        self.words[first_region as usize].fetch_sub(PIN_ONE, Ordering::AcqRel);
     }
 
     /// Whether a stored location is still valid, meaning that its segment has not been freed or reused. `region` locates the segment, and
     /// `seq_low` holds the expected low bits of the segment's sequence number. The result is only a hint, because nothing is pinned.
     pub(crate) fn is_current(&self, region: u32, seq_low: u64) -> bool {
-        let Some(leader) = self.leaders.get(region as usize) else { return false };
-        let Some(word) = self.words.get(leader.load(Ordering::Acquire) as usize) else {
+        let Some(first_region) = self.leaders.get(region as usize) else { return false };
+        let Some(word) = self.words.get(first_region.load(Ordering::Acquire) as usize) else {
             return false;
         };
         let word = word.load(Ordering::Acquire);
         state(word) != FREE && word & ((1 << SEQ_LOW_BITS) - 1) == seq_low
     }
 
-    /// Registers a new segment with sequence number `seq`. A segment is a run of regions (fixed-size units of the cache file). `leader` is
-    /// the index of its first region, and `regions` is their count. All of them must be free.
-    pub(crate) fn open(&self, leader: u32, regions: u32, seq: u64) {
-        self.extend(leader, leader..leader + regions);
-        self.update(leader, |word| (OPEN << STATE_SHIFT) | (word & PIN_MASK) | (seq & SEQ_MASK));
+    /// Registers a new segment with sequence number `seq`. A segment is a run of regions (fixed-size units of the cache file). `first_region` is
+    /// the index of its first region, and `region_count` is their count. All of them must be free.
+    pub(crate) fn open(&self, first_region: u32, region_count: u32, seq: u64) {
+        self.extend(first_region, first_region..first_region + region_count);
+        self.update(first_region, |word| {
+            (OPEN << STATE_SHIFT) | (word & PIN_MASK) | (seq & SEQ_MASK)
+        });
     }
 
     /// Adds free regions to a segment.
-    pub(crate) fn extend(&self, leader: u32, regions: Range<u32>) {
+    pub(crate) fn extend(&self, first_region: u32, regions: Range<u32>) {
         for region in regions {
-            self.leaders[region as usize].store(leader, Ordering::Release);
+            self.leaders[region as usize].store(first_region, Ordering::Release);
         }
     }
 
     /// Marks a segment as sealed, which means that no more space is allocated in it.
-    pub(crate) fn seal(&self, leader: u32) {
-        self.set_state(leader, SEALED);
+    pub(crate) fn seal(&self, first_region: u32) {
+        self.set_state(first_region, SEALED);
     }
 
     /// Marks a segment that is about to be freed. Readers may still pin it.
-    pub(crate) fn mark_draining(&self, leader: u32) {
-        self.set_state(leader, DRAINING);
+    pub(crate) fn mark_draining(&self, first_region: u32) {
+        self.set_state(first_region, DRAINING);
     }
 
-    /// Frees a segment if it is marked as draining (about to be freed) and has no pins. `leader` is the segment's first region. Returns
+    /// Frees a segment if it is marked as draining (about to be freed) and has no pins. `first_region` is the segment's first region. Returns
     /// whether the segment was freed. Even a failed call has release ordering: a thread that unpins the segment later sees all of the
     /// caller's earlier writes, such as a request for space.
-    pub(crate) fn try_free(&self, leader: u32) -> bool {
-        let word = &self.words[leader as usize];
+    pub(crate) fn try_free(&self, first_region: u32) -> bool {
+        let word = &self.words[first_region as usize];
         // Read with a no-op `fetch_or`. A plain load could return a stale value, and would not publish this thread's writes to a later
         // `unpin`.
-        let now = word.fetch_or(0, Ordering::AcqRel);
-        let idle = state(now) == DRAINING && pins(now) == 0;
-        idle && word
-            .compare_exchange(now, now & SEQ_MASK, Ordering::AcqRel, Ordering::Relaxed)
-            .is_ok()
+        let current = word.fetch_or(0, Ordering::AcqRel);
+        let can_free = state(current) == DRAINING && pins(current) == 0;
+        can_free
+            && word
+                .compare_exchange(current, current & SEQ_MASK, Ordering::AcqRel, Ordering::Relaxed)
+                .is_ok()
     }
 
-    pub(crate) fn is_pinned(&self, leader: u32) -> bool {
-        pins(self.words[leader as usize].load(Ordering::Acquire)) > 0
+    pub(crate) fn is_pinned(&self, first_region: u32) -> bool {
+        pins(self.words[first_region as usize].load(Ordering::Acquire)) > 0
     }
 
     /// Whether a segment is about to be freed.
-    pub(crate) fn is_draining(&self, leader: u32) -> bool {
-        state(self.words[leader as usize].load(Ordering::Acquire)) == DRAINING
+    pub(crate) fn is_draining(&self, first_region: u32) -> bool {
+        state(self.words[first_region as usize].load(Ordering::Acquire)) == DRAINING
     }
 
     /// Returns the total number of pins held, excluding the extra pins on the parts of large bodies.
     pub(crate) fn pins_held(&self) -> u64 {
-        let all: u64 = self.words.iter().map(|word| pins(word.load(Ordering::Relaxed))).sum();
-        all.saturating_sub(self.of_parts.load(Ordering::Relaxed))
+        let total_pins: u64 =
+            self.words.iter().map(|word| pins(word.load(Ordering::Relaxed))).sum();
+        total_pins.saturating_sub(self.of_parts.load(Ordering::Relaxed))
     }
 
-    /// Adds `change` to the number of pins held on the individual parts of large bodies. [`Self::pins_held`] subtracts that number, so that
+    /// Adds `delta` to the number of pins held on the individual parts of large bodies. [`Self::pins_held`] subtracts that number, so that
     /// it reports one pin per object.
-    pub(crate) fn count_part_pins(&self, change: i64) {
-        self.of_parts.fetch_add(change.cast_unsigned(), Ordering::Relaxed);
+    pub(crate) fn count_part_pins(&self, delta: i64) {
+        self.of_parts.fetch_add(delta.cast_unsigned(), Ordering::Relaxed);
     }
 
-    fn set_state(&self, leader: u32, state: u64) {
-        self.update(leader, |word| (word & !(3 << STATE_SHIFT)) | (state << STATE_SHIFT));
+    fn set_state(&self, first_region: u32, state: u64) {
+        self.update(first_region, |word| (word & !(3 << STATE_SHIFT)) | (state << STATE_SHIFT));
     }
 
-    fn update(&self, leader: u32, change: impl Fn(u64) -> u64) {
-        let word = &self.words[leader as usize];
-        let mut now = word.load(Ordering::Acquire);
-        while let Err(other) =
-            word.compare_exchange(now, change(now), Ordering::AcqRel, Ordering::Acquire)
+    fn update(&self, first_region: u32, change: impl Fn(u64) -> u64) {
+        let word = &self.words[first_region as usize];
+        let mut current = word.load(Ordering::Acquire);
+        while let Err(actual) =
+            word.compare_exchange(current, change(current), Ordering::AcqRel, Ordering::Acquire)
         {
-            now = other;
+            current = actual;
         }
     }
 }

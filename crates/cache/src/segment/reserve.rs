@@ -25,9 +25,9 @@ pub(crate) struct SegmentAllocator {
     pub(crate) last_hits: LastHits,
     /// The number of unfinished write reservations in each segment. The index is the segment's position in the file (the number of its
     /// first region). Incremented only while `space` is locked.
-    writers: Box<[AtomicU32]>,
+    writer_counts: Box<[AtomicU32]>,
     /// Regions in the data area.
-    regions: u32,
+    region_count: u32,
 }
 
 /// The map of the data area, and the newly opened segments that are not in the journal yet.
@@ -36,21 +36,21 @@ pub(crate) struct AllocatorState {
     pub(crate) map: SpaceMap,
     /// The newly opened or extended segments that are not in the journal yet, oldest first. The commit thread journals them before any
     /// object stored in them.
-    pub(crate) opens: Vec<SegmentOpening>,
+    pub(crate) pending_openings: Vec<SegmentOpening>,
 }
 
 /// A disk space reservation that pins its segment. The segment cannot be reused until this value and all guards from [`Self::io_guard`] are
 /// dropped.
 #[derive(Debug)]
 pub(crate) struct HeldSpace {
-    pinned: Arc<PinnedForWriting>,
+    pin: Arc<PinnedForWriting>,
     pub(crate) reservation: ExtentReservation,
 }
 
 #[derive(Debug)]
 struct PinnedForWriting {
     segments: Arc<SegmentAllocator>,
-    leader: u32,
+    first_region: u32,
 }
 
 /// The space that a writer asks for.
@@ -67,7 +67,7 @@ pub(crate) struct SpaceNeed {
 #[derive(Debug)]
 pub(crate) struct Lane {
     segments: Arc<SegmentAllocator>,
-    body: u64,
+    body_id: u64,
 }
 
 /// The queue of writers waiting for space, and the state used to wake the eviction thread. It is cache-line aligned to avoid false sharing:
@@ -76,18 +76,18 @@ pub(crate) struct Lane {
 #[repr(align(64))]
 pub(crate) struct SpaceDemand {
     state: Mutex<State>,
-    changed: Condvar,
+    state_changed: Condvar,
     /// Whether any writer is waiting for space. Written while `state` is locked, but readable without the lock.
-    is_wanted: AtomicBool,
+    has_waiters: AtomicBool,
     /// Whether writers are waiting and no space can be freed. Readers should then release long-held pins.
-    pressed: AtomicBool,
+    is_starved: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     requests: VecDeque<Request>,
-    nudged: bool,
-    stop: bool,
+    is_woken: bool,
+    is_stopped: bool,
 }
 
 #[derive(Debug)]
@@ -113,35 +113,44 @@ const MAX_WAITING: usize = 1024;
 /// thread.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Returns how many regions to keep free for eviction, out of `regions` in total. Eviction needs somewhere to copy a segment's surviving
+/// Returns how many regions to keep free for eviction, out of `region_count` in total. Eviction needs somewhere to copy a segment's surviving
 /// objects before it can free the segment.
-fn spare_regions(regions: u32) -> u32 {
-    ((regions + 10) / 20).min(3)
+fn spare_regions(region_count: u32) -> u32 {
+    ((region_count + 10) / 20).min(3)
 }
 
 /// Returns the amount of free space below which background eviction starts. `regions` is the total space. Both are counted in regions, the
 /// fixed-size units of the cache file.
 pub(crate) fn low_watermark(regions: u32) -> u32 {
-    let wanted = (regions / 32).clamp(2, 8).max((regions / 128).min(16));
-    wanted.max(spare_regions(regions) + 1).min(regions / 4)
+    let target = (regions / 32).clamp(2, 8).max((regions / 128).min(16));
+    target.max(spare_regions(regions) + 1).min(regions / 4)
 }
 
 impl SegmentAllocator {
-    /// Creates the allocator. `regions` is the size of the cache file's data area, counted in regions (the fixed-size units that make up
+    /// Creates the allocator. `region_count` is the size of the cache file's data area, counted in regions (the fixed-size units that make up
     /// segments).
-    pub(crate) fn new(map: SpaceMap, pins: PinTable, regions: u32) -> Arc<Self> {
-        let space = Mutex::new(AllocatorState { map, opens: Vec::new() });
-        let writers = (0..regions).map(|_| AtomicU32::new(0)).collect();
-        let last_hits = LastHits::new(regions);
-        Arc::new(Self { pins, space, demand: SpaceDemand::default(), last_hits, writers, regions })
+    pub(crate) fn new(map: SpaceMap, pins: PinTable, region_count: u32) -> Arc<Self> {
+        let space = Mutex::new(AllocatorState { map, pending_openings: Vec::new() });
+        let writer_counts = (0..region_count).map(|_| AtomicU32::new(0)).collect();
+        let last_hits = LastHits::new(region_count);
+        Arc::new(Self {
+            pins,
+            space,
+            demand: SpaceDemand::default(),
+            last_hits,
+            writer_counts,
+            region_count,
+        })
     }
 
     /// Whether the bytes in the file range are guaranteed to stay the same until their segment is freed. The range must lie in the filled
     /// portion of a segment for large objects, and that segment must have no write in progress.
     pub(crate) fn is_immutable(&self, range: &Range<u64>) -> bool {
         let space = self.space.lock();
-        let leader = space.map.filled_segment(range);
-        leader.is_some_and(|leader| self.writers[leader as usize].load(Ordering::Acquire) == 0)
+        let first_region = space.map.filled_segment(range);
+        first_region.is_some_and(|first_region| {
+            self.writer_counts[first_region as usize].load(Ordering::Acquire) == 0
+        })
     }
 
     /// Reserves and pins space if some is free.
@@ -156,80 +165,90 @@ impl SegmentAllocator {
 
     /// Reserves and pins the space described by `need` without waiting. Returns `None` if too little space is free.
     pub(crate) fn try_allocate(self: &Arc<Self>, need: &SpaceNeed) -> Option<HeldSpace> {
-        self.try_allocate_leaving(spare_regions(self.regions), need)
+        self.try_allocate_leaving(spare_regions(self.region_count), need)
     }
 
-    /// Creates a [`Lane`], which gives the body with ID `body` dedicated segments.
-    pub(crate) fn open_lane(self: &Arc<Self>, body: u64) -> Arc<Lane> {
-        Arc::new(Lane { segments: self.clone(), body })
+    /// Creates a [`Lane`], which gives the body with ID `body_id` dedicated segments.
+    pub(crate) fn open_lane(self: &Arc<Self>, body_id: u64) -> Arc<Lane> {
+        Arc::new(Lane { segments: self.clone(), body_id })
     }
 
-    /// Reserves and pins `len` bytes without waiting. The last `spare` free regions (fixed-size units of the cache file) are left
+    /// Reserves and pins `len` bytes without waiting. The last `min_free_regions` free regions (fixed-size units of the cache file) are left
     /// untouched. Returns `None` if there is no room.
     pub(crate) fn try_reserve_leaving(
         self: &Arc<Self>,
-        spare: u32,
+        min_free_regions: u32,
         kind: SegmentClass,
         len: u64,
         align: u64,
     ) -> Option<HeldSpace> {
-        self.try_allocate_leaving(spare, &SpaceNeed::shared(kind, len, align))
+        self.try_allocate_leaving(min_free_regions, &SpaceNeed::shared(kind, len, align))
     }
 
-    fn try_allocate_leaving(self: &Arc<Self>, spare: u32, need: &SpaceNeed) -> Option<HeldSpace> {
+    fn try_allocate_leaving(
+        self: &Arc<Self>,
+        min_free_regions: u32,
+        need: &SpaceNeed,
+    ) -> Option<HeldSpace> {
         let SpaceNeed { kind, len, align, .. } = *need;
-        let body = need.lane.as_ref().map(|lane| lane.body);
+        let body_id = need.lane.as_ref().map(|lane| lane.body_id);
         let mut space = self.space.lock();
-        if !body.is_some_and(|body| space.map.has_lane(body))
-            && let Some(closed) = space.map.continue_ended_lane(kind, len, align)
+        if !body_id.is_some_and(|body_id| space.map.has_lane(body_id))
+            && let Some(closed_segment) = space.map.continue_ended_lane(kind, len, align)
         {
-            self.pins.seal(closed);
+            self.pins.seal(closed_segment);
         }
-        if let Some(closed) = space.map.close_stale_lane() {
-            self.pins.seal(closed);
+        if let Some(closed_segment) = space.map.close_stale_lane() {
+            self.pins.seal(closed_segment);
         }
-        let (reservation, opened) = match body {
-            Some(body) => space.map.reserve_in_lane(body, kind, len, align, spare)?,
-            None => space.map.reserve(kind, len, align, spare)?,
+        let (reservation, opening) = match body_id {
+            Some(body_id) => {
+                space.map.reserve_in_lane(body_id, kind, len, align, min_free_regions)?
+            }
+            None => space.map.reserve(kind, len, align, min_free_regions)?,
         };
-        if let Some(opened) = opened {
-            self.install_pins(&opened);
-            space.opens.push(opened);
+        if let Some(opening) = opening {
+            self.install_pins(&opening);
+            space.pending_openings.push(opening);
         }
-        if !self.pins.pin_leader(reservation.leader) {
+        if !self.pins.pin_leader(reservation.first_region) {
             space.map.shrink(&reservation, 0);
             return None;
         }
-        self.writers[reservation.leader as usize].fetch_add(1, Ordering::Relaxed);
+        self.writer_counts[reservation.first_region as usize].fetch_add(1, Ordering::Relaxed);
         drop(space);
-        let pinned = PinnedForWriting { segments: self.clone(), leader: reservation.leader };
-        Some(HeldSpace { pinned: Arc::new(pinned), reservation })
+        let pin =
+            PinnedForWriting { segments: self.clone(), first_region: reservation.first_region };
+        Some(HeldSpace { pin: Arc::new(pin), reservation })
     }
 
-    fn install_pins(&self, opened: &SegmentOpening) {
-        if let Some(sealed) = opened.sealed {
-            self.pins.seal(sealed);
+    fn install_pins(&self, opening: &SegmentOpening) {
+        if let Some(sealed_segment) = opening.sealed_segment {
+            self.pins.seal(sealed_segment);
         }
-        if opened.gained_from == opened.first {
-            self.pins.open(opened.first, opened.regions, opened.seq);
+        if opening.first_new_region == opening.first_region {
+            self.pins.open(opening.first_region, opening.region_count, opening.seq);
         } else {
-            self.pins.extend(opened.first, opened.gained_from..opened.first + opened.regions);
+            self.pins.extend(
+                opening.first_region,
+                opening.first_new_region..opening.first_region + opening.region_count,
+            );
         }
     }
 
-    /// Marks the segment that starts at region `leader` as the newest, so that it is evicted last.
-    pub(crate) fn mark_newest(&self, leader: u32) {
-        self.space.lock().map.mark_newest(leader);
+    /// Marks the segment that starts at region `first_region` as the newest, so that it is evicted last.
+    pub(crate) fn mark_newest(&self, first_region: u32) {
+        self.space.lock().map.mark_newest(first_region);
     }
 
     /// Whether free regions run low.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.space.lock().map.free_regions() < low_watermark(self.regions)
+        self.space.lock().map.free_regions() < low_watermark(self.region_count)
     }
 
     /// Releases a reader's pin, and wakes the reclaimer (the eviction thread) if writers are waiting for space.
-    pub(crate) fn unpin(&self, leader: u32) {
-        self.pins.unpin(leader);
+    pub(crate) fn unpin(&self, first_region: u32) {
+        self.pins.unpin(first_region);
         self.demand.notify_unpinned();
     }
 
@@ -237,17 +256,17 @@ impl SegmentAllocator {
     pub(crate) fn serve_first_waiter(self: &Arc<Self>) -> bool {
         let mut state = self.demand.state.lock();
         let Some(request) = state.requests.front() else { return true };
-        let Some(held) = self.try_allocate(&request.need) else {
+        let Some(space) = self.try_allocate(&request.need) else {
             return false;
         };
-        let unclaimed =
-            state.requests.pop_front().and_then(|request| request.reply.send(held).err());
+        let unclaimed_space =
+            state.requests.pop_front().and_then(|request| request.reply.send(space).err());
         self.demand.note_requests(&state);
-        state.nudged = true;
+        state.is_woken = true;
         drop(state);
         self.demand.set_starved(false);
-        if let Some(held) = unclaimed {
-            held.shrink(0);
+        if let Some(space) = unclaimed_space {
+            space.shrink(0);
         }
         true
     }
@@ -262,14 +281,14 @@ impl SpaceNeed {
 
 impl Drop for Lane {
     fn drop(&mut self) {
-        self.segments.space.lock().map.end_lane(self.body);
+        self.segments.space.lock().map.end_lane(self.body_id);
     }
 }
 
 impl Drop for PinnedForWriting {
     fn drop(&mut self) {
-        self.segments.writers[self.leader as usize].fetch_sub(1, Ordering::Release);
-        self.segments.unpin(self.leader);
+        self.segments.writer_counts[self.first_region as usize].fetch_sub(1, Ordering::Release);
+        self.segments.unpin(self.first_region);
     }
 }
 
@@ -277,57 +296,57 @@ impl HeldSpace {
     /// Returns a guard that pins the segment during a write. Without the guard, the write of an abandoned upload could land in a segment
     /// that has been reused.
     pub(crate) fn io_guard(&self) -> IoGuard {
-        self.pinned.clone()
+        self.pin.clone()
     }
 
     /// Whether a disk write may still be using this space, because a guard from [`Self::io_guard`] is still alive.
     pub(crate) fn has_io_guard(&self) -> bool {
-        Arc::strong_count(&self.pinned) > 1
+        Arc::strong_count(&self.pin) > 1
     }
 
-    /// Shrinks the reservation to its first `used` bytes. Pass 0 to release all of it.
-    pub(crate) fn shrink(&self, used: u64) {
-        self.pinned.segments.space.lock().map.shrink(&self.reservation, used);
+    /// Shrinks the reservation to its first `used_bytes` bytes. Pass 0 to release all of it.
+    pub(crate) fn shrink(&self, used_bytes: u64) {
+        self.pin.segments.space.lock().map.shrink(&self.reservation, used_bytes);
     }
 }
 
 impl SpaceDemand {
     /// Whether writers are waiting for space and eviction cannot free any.
     pub(crate) fn is_starved(&self) -> bool {
-        self.pressed.load(Ordering::Relaxed)
+        self.is_starved.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_starved(&self, is_pressed: bool) {
-        self.pressed.store(is_pressed, Ordering::Relaxed);
+    pub(crate) fn set_starved(&self, is_starved: bool) {
+        self.is_starved.store(is_starved, Ordering::Relaxed);
     }
 
     /// Whether no writer is waiting for space, so that a new writer can allocate without jumping the queue.
     pub(crate) fn is_empty(&self) -> bool {
-        !self.is_wanted.load(Ordering::Relaxed)
+        !self.has_waiters.load(Ordering::Relaxed)
     }
 
     /// Updates the lock-free `is_wanted` flag to show whether any writer is waiting. Call it with `state` locked, after each change to the
     /// request queue.
     fn note_requests(&self, state: &State) {
-        self.is_wanted.store(!state.requests.is_empty(), Ordering::Relaxed);
+        self.has_waiters.store(!state.requests.is_empty(), Ordering::Relaxed);
     }
 
-    /// Queues a request for space, with the timeout `at_most`. Returns `None` if the queue is full or stopped.
+    /// Queues a request for space, with the timeout `timeout`. Returns `None` if the queue is full or stopped.
     pub(crate) fn enqueue(
         &self,
-        at_most: Duration,
+        timeout: Duration,
         need: SpaceNeed,
     ) -> Option<oneshot::Receiver<HeldSpace>> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let mut state = self.state.lock();
-        if state.stop || state.requests.len() >= MAX_WAITING {
+        if state.is_stopped || state.requests.len() >= MAX_WAITING {
             return None;
         }
-        let deadline = Instant::now().checked_add(at_most);
+        let deadline = Instant::now().checked_add(timeout);
         state.requests.push_back(Request { need, deadline, reply });
         self.note_requests(&state);
-        self.changed.notify_all();
-        Some(answer)
+        self.state_changed.notify_all();
+        Some(receiver)
     }
 
     /// Wakes the reclaimer (the eviction thread) after an unpin, if writers are waiting. Every hit calls this, so it takes the lock only in
@@ -338,49 +357,49 @@ impl SpaceDemand {
     /// later, it synchronizes with that operation, so this load sees the request. A loom test in `segment/pin.rs` checks this. The
     /// reclaimer polls other pinned segments at least every [`DRAIN_POLL_INTERVAL`].
     pub(crate) fn notify_unpinned(&self) {
-        if !self.is_wanted.load(Ordering::Relaxed) {
+        if !self.has_waiters.load(Ordering::Relaxed) {
             return;
         }
         let mut state = self.state.lock();
         if !state.requests.is_empty() {
-            state.nudged = true;
-            self.changed.notify_all();
+            state.is_woken = true;
+            self.state_changed.notify_all();
         }
     }
 
     /// Wakes the eviction thread to free space before writers run out of it.
     pub(crate) fn free_ahead(&self) {
-        self.state.lock().nudged = true;
-        self.changed.notify_all();
+        self.state.lock().is_woken = true;
+        self.state_changed.notify_all();
     }
 
     /// Whether any writer is waiting for space. If so, also makes the eviction thread's next [`Self::wait`] return immediately.
     pub(crate) fn is_urgent(&self) -> bool {
         let mut state = self.state.lock();
         let is_urgent = !state.requests.is_empty();
-        state.nudged |= is_urgent;
+        state.is_woken |= is_urgent;
         is_urgent
     }
 
-    /// If `is_more` is true (eviction has work left), makes the eviction thread's next [`Self::wait`] return immediately.
-    pub(crate) fn wake_again_if(&self, is_more: bool) {
-        self.state.lock().nudged |= is_more;
+    /// If `has_more_work` is true (eviction has work left), makes the eviction thread's next [`Self::wait`] return immediately.
+    pub(crate) fn wake_again_if(&self, has_more_work: bool) {
+        self.state.lock().is_woken |= has_more_work;
     }
 
     /// Blocks the eviction thread until there is work. If a segment is waiting for its pins to be released (`is_draining`), blocks for at
     /// most [`DRAIN_POLL_INTERVAL`]. Returns `None` on shutdown.
     pub(crate) fn wait(&self, is_draining: bool) -> Option<ReclaimWork> {
         let mut state = self.state.lock();
-        let idle = state.requests.is_empty() && !state.nudged && !state.stop;
-        if idle && !is_draining {
-            self.changed.wait(&mut state);
-        } else if !state.nudged && !state.stop {
-            self.changed.wait_for(&mut state, DRAIN_POLL_INTERVAL);
+        let is_idle = state.requests.is_empty() && !state.is_woken && !state.is_stopped;
+        if is_idle && !is_draining {
+            self.state_changed.wait(&mut state);
+        } else if !state.is_woken && !state.is_stopped {
+            self.state_changed.wait_for(&mut state, DRAIN_POLL_INTERVAL);
         }
-        if state.stop {
+        if state.is_stopped {
             return None;
         }
-        state.nudged = false;
+        state.is_woken = false;
         let now = Instant::now();
         state.requests.retain(|request| {
             !request.reply.is_closed() && request.deadline.is_none_or(|deadline| deadline > now)
@@ -401,10 +420,10 @@ impl SpaceDemand {
     /// Tells the eviction thread to stop, and rejects the writers that are waiting for space.
     pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
-        state.stop = true;
+        state.is_stopped = true;
         state.requests.clear();
         self.note_requests(&state);
-        self.changed.notify_all();
+        self.state_changed.notify_all();
     }
 }
 

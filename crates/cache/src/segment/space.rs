@@ -76,7 +76,7 @@ impl SegmentClass {
 /// A file range reserved for one object or body part. It holds no pin, so the caller of [`SpaceMap::reserve`] must pin the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ExtentReservation {
-    pub(crate) leader: u32,
+    pub(crate) first_region: u32,
     pub(crate) seq: u64,
     pub(crate) offset: u64,
     pub(crate) len: u64,
@@ -86,31 +86,31 @@ pub(crate) struct ExtentReservation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentOpening {
     pub(crate) seq: u64,
-    pub(crate) first: u32,
-    pub(crate) regions: u32,
+    pub(crate) first_region: u32,
+    pub(crate) region_count: u32,
     pub(crate) kind: SegmentClass,
-    /// The first region added to the segment. Equals `first` if the whole segment is new.
-    pub(crate) gained_from: u32,
+    /// The first region added to the segment. Equals `first_region` if the whole segment is new.
+    pub(crate) first_new_region: u32,
     /// The first region of the previously open segment, if one was closed to open this segment.
-    pub(crate) sealed: Option<u32>,
+    pub(crate) sealed_segment: Option<u32>,
 }
 
 /// A run of adjacent regions that is filled from its start and freed as a whole.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
-    pub(crate) first: u32,
-    pub(crate) regions: u32,
+    pub(crate) first_region: u32,
+    pub(crate) region_count: u32,
     pub(crate) seq: u64,
     /// The segment's position in the eviction order; lower is older. Reset to the newest when the segment gets a second chance.
-    pub(crate) age: u64,
+    pub(crate) eviction_order: u64,
     pub(crate) kind: SegmentClass,
     /// Absolute offset of the first byte not yet reserved.
     pub(crate) cursor: u64,
-    pub(crate) open: bool,
+    pub(crate) is_open: bool,
     /// Whether eviction is emptying the segment. The eviction may still be cancelled.
-    pub(crate) draining: bool,
+    pub(crate) is_draining: bool,
     /// Whether the journal may already record the segment as freed.
-    pub(crate) freeing: bool,
+    pub(crate) is_freeing: bool,
     /// Bytes in the segment that the index still refers to. Change it only through [`SpaceMap::add_live`] and [`SpaceMap::remove_live`],
     /// which also update the total over all segments.
     pub(crate) live_bytes: u64,
@@ -122,22 +122,22 @@ pub(crate) struct Segment {
 pub(crate) struct SpaceMap {
     region_size: u64,
     data_offset: u64,
-    owner: Vec<Option<u32>>,
-    free: FreeRuns,
+    region_owners: Vec<Option<u32>>,
+    free_runs: FreeRuns,
     segments: BTreeMap<u32, Segment>,
     pub(crate) contents: SegmentContents,
     /// The live bytes of all segments.
     live_bytes: u64,
-    open: [Option<u32>; CLASS_COUNT],
+    open_segments: [Option<u32>; CLASS_COUNT],
     /// Maps the ID of each long body that has dedicated segments (a lane) to the first region of its open segment.
     lanes: BTreeMap<u64, u32>,
     /// Partly filled segments that were dedicated to one long body, and that other writers may now fill.
     ended_lanes: Vec<u32>,
     next_seq: u64,
-    next_age: u64,
+    next_eviction_order: u64,
     /// While eviction is copying surviving objects, the value that `next_seq` had when the copying began. Segments with this sequence
     /// number or a higher one were opened since then. `None` at other times.
-    copies_from: Option<u64>,
+    copy_start_seq: Option<u64>,
 }
 
 /// Maximum number of regions to which a segment is extended, unless a single large reservation needs more. Segments are pinned and evicted
@@ -149,39 +149,42 @@ const MAX_EXTENDED_REGIONS: u32 = 4;
 const MAX_WASTE_DIVISOR: u64 = 16;
 
 impl SpaceMap {
-    pub(crate) fn new(regions: u32, region_size: u64, data_offset: u64) -> Self {
-        let mut free = FreeRuns::default();
-        free.mark_free(0..regions);
+    pub(crate) fn new(region_count: u32, region_size: u64, data_offset: u64) -> Self {
+        let mut free_runs = FreeRuns::default();
+        free_runs.mark_free(0..region_count);
         Self {
             region_size,
             data_offset,
-            owner: vec![None; regions as usize],
-            free,
+            region_owners: vec![None; region_count as usize],
+            free_runs,
             segments: BTreeMap::new(),
             contents: SegmentContents::default(),
             live_bytes: 0,
-            open: [None; CLASS_COUNT],
+            open_segments: [None; CLASS_COUNT],
             lanes: BTreeMap::new(),
             ended_lanes: Vec::new(),
             next_seq: 1,
-            next_age: 1,
-            copies_from: None,
+            next_eviction_order: 1,
+            copy_start_seq: None,
         }
     }
 
     /// Reserves `len` bytes, aligned to `align`, in the open segment of class `kind`. Extends that segment or opens a new one if necessary.
-    /// Returns `None` if no free run is long enough, or fewer than `spare` regions would stay free.
+    /// Returns `None` if no free run is long enough, or fewer than `min_free_regions` regions would stay free.
     pub(crate) fn reserve(
         &mut self,
         kind: SegmentClass,
         len: u64,
         align: u64,
-        spare: u32,
+        min_free_regions: u32,
     ) -> Option<(ExtentReservation, Option<SegmentOpening>)> {
-        let max_regions = self.free_regions().saturating_sub(spare);
-        let open = self.open[kind as usize].and_then(|leader| self.segments.get(&leader));
-        let is_for_copies = open.zip(self.copies_from).map(|(open, from)| open.seq >= from);
-        if spare > 0 && max_regions == 0 && is_for_copies == Some(true) {
+        let max_regions = self.free_regions().saturating_sub(min_free_regions);
+        let open_segment = self.open_segments[kind as usize]
+            .and_then(|first_region| self.segments.get(&first_region));
+        let is_for_copies = open_segment
+            .zip(self.copy_start_seq)
+            .map(|(open_segment, copy_start_seq)| open_segment.seq >= copy_start_seq);
+        if min_free_regions > 0 && max_regions == 0 && is_for_copies == Some(true) {
             // Keep writers out of the segment that eviction has just opened for surviving objects. If they filled it, eviction would never
             // finish copying.
             return None;
@@ -190,61 +193,65 @@ impl SpaceMap {
             return Some((reservation, None));
         }
         // Eviction (`spare == 0`) does not extend a segment that was opened for writers before the copying began.
-        let extends = spare > 0 || is_for_copies != Some(false);
-        if let Some(opened) =
-            extends.then(|| self.extend_open(kind, len, align, max_regions)).flatten()
+        let may_extend = min_free_regions > 0 || is_for_copies != Some(false);
+        if let Some(opening) =
+            may_extend.then(|| self.extend_open(kind, len, align, max_regions)).flatten()
         {
-            return self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)));
+            return self.reserve_in_open(kind, len, align).map(|r| (r, Some(opening)));
         }
-        let wanted = self.regions_for(len);
-        let first = self.free.best_fit(wanted).filter(|_| wanted <= max_regions)?;
-        let opened = self.open_segment(first, wanted, kind);
-        self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
+        let needed_regions = self.regions_for(len);
+        let run_start =
+            self.free_runs.best_fit(needed_regions).filter(|_| needed_regions <= max_regions)?;
+        let opening = self.open_segment(run_start, needed_regions, kind);
+        self.reserve_in_open(kind, len, align).map(|r| (r, Some(opening)))
     }
 
-    /// Reserves `len` bytes in a segment dedicated to the body with ID `body`, leaving `spare` regions free. Uses the segment shared by all
+    /// Reserves `len` bytes in a segment dedicated to the body with ID `body_id`, leaving `min_free_regions` regions free. Uses the segment shared by all
     /// writers if too many bodies already have dedicated segments (lanes).
     pub(crate) fn reserve_in_lane(
         &mut self,
-        body: u64,
+        body_id: u64,
         kind: SegmentClass,
         len: u64,
         align: u64,
-        spare: u32,
+        min_free_regions: u32,
     ) -> Option<(ExtentReservation, Option<SegmentOpening>)> {
-        let (reserved, shared) = if let Some(lane_leader) = self.lanes.get(&body) {
-            let shared = self.open[kind as usize].replace(*lane_leader);
-            (self.reserve(kind, len, align, spare), shared)
+        let (reservation, shared_segment) = if let Some(lane_segment) = self.lanes.get(&body_id) {
+            let shared_segment = self.open_segments[kind as usize].replace(*lane_segment);
+            (self.reserve(kind, len, align, min_free_regions), shared_segment)
         } else {
-            let reserved = self.reserve(kind, len, align, spare)?;
+            let reservation = self.reserve(kind, len, align, min_free_regions)?;
             // Limit the number of lanes, because each leaves half a region empty on average.
-            let max_lanes = (self.owner.len() / 16).clamp(4, 64).min(self.owner.len() / 4);
+            let max_lanes =
+                (self.region_owners.len() / 16).clamp(4, 64).min(self.region_owners.len() / 4);
             // Do not turn the shared segment into a lane while eviction is copying objects, because the copies may need that segment.
-            if self.lanes.len() >= max_lanes || self.copies_from.is_some() {
-                return Some(reserved);
+            if self.lanes.len() >= max_lanes || self.copy_start_seq.is_some() {
+                return Some(reservation);
             }
-            (Some(reserved), None)
+            (Some(reservation), None)
         };
-        let lane_leader = std::mem::replace(&mut self.open[kind as usize], shared);
-        self.lanes.extend(lane_leader.map(|leader| (body, leader)));
-        reserved
+        let lane_segment =
+            std::mem::replace(&mut self.open_segments[kind as usize], shared_segment);
+        self.lanes.extend(lane_segment.map(|first_region| (body_id, first_region)));
+        reservation
     }
 
-    pub(crate) fn has_lane(&self, body: u64) -> bool {
-        self.lanes.contains_key(&body)
+    pub(crate) fn has_lane(&self, body_id: u64) -> bool {
+        self.lanes.contains_key(&body_id)
     }
 
-    /// Releases the segment dedicated to `body`, so that other writers can fill the remainder.
-    pub(crate) fn end_lane(&mut self, body: u64) {
-        self.ended_lanes.extend(self.lanes.remove(&body));
+    /// Releases the segment dedicated to `body_id`, so that other writers can fill the remainder.
+    pub(crate) fn end_lane(&mut self, body_id: u64) {
+        self.ended_lanes.extend(self.lanes.remove(&body_id));
     }
 
     /// Closes a stale, partly filled segment that a large upload left open, so that it can be evicted. A segment is stale once about a
     /// quarter of the cache file has been written since it was opened. Returns the first region of the closed segment.
     pub(crate) fn close_stale_lane(&mut self) -> Option<u32> {
-        let leader = *self.ended_lanes.first()?;
-        let is_stale = self.segment(leader)?.seq + self.owner.len() as u64 / 4 < self.next_seq;
-        is_stale.then(|| self.close(leader)).map(|()| leader)
+        let first_region = *self.ended_lanes.first()?;
+        let is_stale =
+            self.segment(first_region)?.seq + self.region_owners.len() as u64 / 4 < self.next_seq;
+        is_stale.then(|| self.close(first_region)).map(|()| first_region)
     }
 
     /// If the open segment of class `kind` cannot fit `len` bytes, replaces it with a partly filled segment left over from a large upload
@@ -255,148 +262,160 @@ impl SpaceMap {
         len: u64,
         align: u64,
     ) -> Option<u32> {
-        let is_of_kind =
-            |leader: &u32| self.segment(*leader).is_some_and(|segment| segment.kind == kind);
-        let at = self.ended_lanes.iter().position(is_of_kind)?;
+        let is_of_kind = |first_region: &u32| {
+            self.segment(*first_region).is_some_and(|segment| segment.kind == kind)
+        };
+        let index = self.ended_lanes.iter().position(is_of_kind)?;
         if self.place_in_open(kind, len, align).is_some() {
             return None;
         }
-        let next = self.ended_lanes.remove(at);
-        self.mark_newest(next);
-        let full = self.open[kind as usize].replace(next)?;
-        self.close(full);
-        self.mark_newest(full);
-        Some(full)
+        let next_segment = self.ended_lanes.remove(index);
+        self.mark_newest(next_segment);
+        let full_segment = self.open_segments[kind as usize].replace(next_segment)?;
+        self.close(full_segment);
+        self.mark_newest(full_segment);
+        Some(full_segment)
     }
 
-    /// Records that eviction starts (`begins` is true) or stops copying live objects.
-    pub(crate) fn set_copying_live(&mut self, begins: bool) {
-        self.copies_from = begins.then_some(self.next_seq);
+    /// Records that eviction starts (`is_copying` is true) or stops copying live objects.
+    pub(crate) fn set_copying_live(&mut self, is_copying: bool) {
+        self.copy_start_seq = is_copying.then_some(self.next_seq);
     }
 
-    /// Shrinks `reservation` to its first `used` bytes. Has no effect unless it is the last reservation in its segment.
-    pub(crate) fn shrink(&mut self, reservation: &ExtentReservation, used: u64) {
-        if let Some(segment) = self.segments.get_mut(&reservation.leader) {
+    /// Shrinks `reservation` to its first `used_bytes` bytes. Has no effect unless it is the last reservation in its segment.
+    pub(crate) fn shrink(&mut self, reservation: &ExtentReservation, used_bytes: u64) {
+        if let Some(segment) = self.segments.get_mut(&reservation.first_region) {
             let end = reservation.offset + reservation.len;
             if segment.seq == reservation.seq && segment.cursor == end {
-                segment.cursor = reservation.offset + used;
+                segment.cursor = reservation.offset + used_bytes;
             }
         }
     }
 
-    /// Opens a new segment on `regions` free regions starting at `first`, and closes the previously open segment of class `kind`.
+    /// Opens a new segment on `region_count` free regions starting at `first_region`, and closes the previously open segment of class `kind`.
     pub(crate) fn open_segment(
         &mut self,
-        first: u32,
-        regions: u32,
+        first_region: u32,
+        region_count: u32,
         kind: SegmentClass,
     ) -> SegmentOpening {
-        let sealed = self.open[kind as usize].take();
-        if let Some(segment) = sealed.and_then(|leader| self.segments.get_mut(&leader)) {
-            segment.open = false;
+        let sealed_segment = self.open_segments[kind as usize].take();
+        if let Some(segment) =
+            sealed_segment.and_then(|sealed_start| self.segments.get_mut(&sealed_start))
+        {
+            segment.is_open = false;
         }
         // Date the closed segment from now, not from its opening. Otherwise a segment that filled slowly would be evicted at once.
-        if let Some(leader) = sealed {
-            self.mark_newest(leader);
+        if let Some(sealed_start) = sealed_segment {
+            self.mark_newest(sealed_start);
         }
         let seq = self.next_seq;
         self.next_seq += 1;
-        let cursor = self.region_offset(first);
+        let cursor = self.region_offset(first_region);
         self.install(Segment {
-            first,
-            regions,
+            first_region,
+            region_count,
             seq,
-            age: 0,
+            eviction_order: 0,
             kind,
             cursor,
-            open: true,
-            draining: false,
-            freeing: false,
+            is_open: true,
+            is_draining: false,
+            is_freeing: false,
             live_bytes: 0,
         });
-        self.mark_newest(first);
-        self.open[kind as usize] = Some(first);
-        SegmentOpening { seq, first, regions, kind, gained_from: first, sealed }
+        self.mark_newest(first_region);
+        self.open_segments[kind as usize] = Some(first_region);
+        SegmentOpening {
+            seq,
+            first_region,
+            region_count,
+            kind,
+            first_new_region: first_region,
+            sealed_segment,
+        }
     }
 
     /// Inserts a new or recovered segment into the map, freeing all segments that it overlaps.
     pub(crate) fn install(&mut self, segment: Segment) {
-        let run = segment.first..segment.first + segment.regions;
-        let overlapped: Vec<u32> =
-            run.clone().filter_map(|r| self.owner.get(r as usize).copied().flatten()).collect();
-        for leader in overlapped {
-            if leader != segment.first {
-                self.free(leader);
+        let run = segment.first_region..segment.first_region + segment.region_count;
+        let overlapped_segments: Vec<u32> = run
+            .clone()
+            .filter_map(|r| self.region_owners.get(r as usize).copied().flatten())
+            .collect();
+        for first_region in overlapped_segments {
+            if first_region != segment.first_region {
+                self.free(first_region);
             }
         }
-        self.free(segment.first);
-        self.free.mark_used(run.clone());
+        self.free(segment.first_region);
+        self.free_runs.mark_used(run.clone());
         self.live_bytes += segment.live_bytes;
         for region in run {
-            if let Some(owner) = self.owner.get_mut(region as usize) {
-                *owner = Some(segment.first);
+            if let Some(owner) = self.region_owners.get_mut(region as usize) {
+                *owner = Some(segment.first_region);
             }
         }
         self.next_seq = self.next_seq.max(segment.seq + 1);
-        self.next_age = self.next_age.max(segment.age + 1);
-        if segment.open {
-            self.open[segment.kind as usize] = Some(segment.first);
+        self.next_eviction_order = self.next_eviction_order.max(segment.eviction_order + 1);
+        if segment.is_open {
+            self.open_segments[segment.kind as usize] = Some(segment.first_region);
         }
-        self.segments.insert(segment.first, segment);
+        self.segments.insert(segment.first_region, segment);
     }
 
-    /// Removes the segment that starts at region `leader`, and marks its regions as free.
-    pub(crate) fn free(&mut self, leader: u32) {
-        self.close(leader);
-        self.contents.clear(leader);
-        let Some(segment) = self.segments.remove(&leader) else { return };
-        let run = segment.first..segment.first + segment.regions;
-        self.owner[run.start as usize..run.end as usize].fill(None);
-        self.free.mark_free(run);
+    /// Removes the segment that starts at region `first_region`, and marks its regions as free.
+    pub(crate) fn free(&mut self, first_region: u32) {
+        self.close(first_region);
+        self.contents.clear(first_region);
+        let Some(segment) = self.segments.remove(&first_region) else { return };
+        let run = segment.first_region..segment.first_region + segment.region_count;
+        self.region_owners[run.start as usize..run.end as usize].fill(None);
+        self.free_runs.mark_free(run);
         self.live_bytes -= segment.live_bytes;
     }
 
     /// Stops filling a segment.
-    pub(crate) fn close(&mut self, leader: u32) {
-        if let Some(segment) = self.segments.get_mut(&leader) {
-            segment.open = false;
+    pub(crate) fn close(&mut self, first_region: u32) {
+        if let Some(segment) = self.segments.get_mut(&first_region) {
+            segment.is_open = false;
         }
-        for open in &mut self.open {
-            if *open == Some(leader) {
-                *open = None;
+        for open_segment in &mut self.open_segments {
+            if *open_segment == Some(first_region) {
+                *open_segment = None;
             }
         }
-        self.lanes.retain(|_, open| *open != leader);
-        self.ended_lanes.retain(|open| *open != leader);
+        self.lanes.retain(|_, open_segment| *open_segment != first_region);
+        self.ended_lanes.retain(|open_segment| *open_segment != first_region);
     }
 
-    /// Marks the segment that starts at region `leader` as the newest, so that it is evicted last.
-    pub(crate) fn mark_newest(&mut self, leader: u32) {
-        let age = self.next_age;
-        self.next_age += 1;
-        if let Some(segment) = self.segments.get_mut(&leader) {
-            segment.age = age;
-            self.contents.note_changed(leader);
+    /// Marks the segment that starts at region `first_region` as the newest, so that it is evicted last.
+    pub(crate) fn mark_newest(&mut self, first_region: u32) {
+        let eviction_order = self.next_eviction_order;
+        self.next_eviction_order += 1;
+        if let Some(segment) = self.segments.get_mut(&first_region) {
+            segment.eviction_order = eviction_order;
+            self.contents.note_changed(first_region);
         }
     }
 
     /// Prepares the recovered segments for writing after a restart. The newest open segment of each class stays open, and all others are
-    /// closed. Write positions are rounded up to a multiple of `block`.
-    pub(crate) fn resume(&mut self, block: u64) {
-        self.open = [None; CLASS_COUNT];
-        let mut youngest: [Option<(u64, u32)>; CLASS_COUNT] = [None; CLASS_COUNT];
+    /// closed. Write positions are rounded up to a multiple of `block_size`.
+    pub(crate) fn resume(&mut self, block_size: u64) {
+        self.open_segments = [None; CLASS_COUNT];
+        let mut newest_by_class: [Option<(u64, u32)>; CLASS_COUNT] = [None; CLASS_COUNT];
         for segment in self.segments.values_mut() {
-            segment.cursor = segment.cursor.next_multiple_of(block);
-            let slot = &mut youngest[segment.kind as usize];
-            if segment.open && slot.is_none_or(|(seq, _)| seq < segment.seq) {
-                *slot = Some((segment.seq, segment.first));
+            segment.cursor = segment.cursor.next_multiple_of(block_size);
+            let slot = &mut newest_by_class[segment.kind as usize];
+            if segment.is_open && slot.is_none_or(|(seq, _)| seq < segment.seq) {
+                *slot = Some((segment.seq, segment.first_region));
             }
-            segment.open = false;
+            segment.is_open = false;
         }
-        for (_, leader) in youngest.into_iter().flatten() {
-            if let Some(segment) = self.segments.get_mut(&leader) {
-                segment.open = true;
-                self.open[segment.kind as usize] = Some(leader);
+        for (_, first_region) in newest_by_class.into_iter().flatten() {
+            if let Some(segment) = self.segments.get_mut(&first_region) {
+                segment.is_open = true;
+                self.open_segments[segment.kind as usize] = Some(first_region);
             }
         }
     }
@@ -408,24 +427,24 @@ impl SpaceMap {
 
     /// Returns the position in the eviction order that the next new segment will get. Higher values are newer.
     pub(crate) fn next_age(&self) -> u64 {
-        self.next_age
+        self.next_eviction_order
     }
 
     pub(crate) fn next_seq(&self) -> u64 {
         self.next_seq
     }
 
-    pub(crate) fn segment(&self, leader: u32) -> Option<&Segment> {
-        self.segments.get(&leader)
+    pub(crate) fn segment(&self, first_region: u32) -> Option<&Segment> {
+        self.segments.get(&first_region)
     }
 
-    pub(crate) fn segment_mut(&mut self, leader: u32) -> Option<&mut Segment> {
-        self.segments.get_mut(&leader)
+    pub(crate) fn segment_mut(&mut self, first_region: u32) -> Option<&mut Segment> {
+        self.segments.get_mut(&first_region)
     }
 
     /// The segment that a byte of the file belongs to.
     pub(crate) fn segment_at_mut(&mut self, offset: u64) -> Option<&mut Segment> {
-        self.leader_at(offset).and_then(|leader| self.segments.get_mut(&leader))
+        self.leader_at(offset).and_then(|first_region| self.segments.get_mut(&first_region))
     }
 
     /// Returns the segment that contains `location`, or `None` if that segment has been freed.
@@ -438,8 +457,8 @@ impl SpaceMap {
     /// segment, or if `range` reaches into space that is still open for allocation.
     pub(crate) fn filled_segment(&self, range: &Range<u64>) -> Option<u32> {
         let segment = self.segment(self.leader_at(range.start)?)?;
-        let end = if segment.open { segment.cursor } else { self.segment_end(segment) };
-        (!segment.kind.is_small() && range.end <= end).then_some(segment.first)
+        let end = if segment.is_open { segment.cursor } else { self.segment_end(segment) };
+        (!segment.kind.is_small() && range.end <= end).then_some(segment.first_region)
     }
 
     pub(crate) fn segments(&self) -> impl Iterator<Item = &Segment> {
@@ -447,7 +466,7 @@ impl SpaceMap {
     }
 
     pub(crate) fn free_regions(&self) -> u32 {
-        self.free.regions()
+        self.free_runs.regions()
     }
 
     pub(crate) fn live_bytes(&self) -> u64 {
@@ -459,8 +478,8 @@ impl SpaceMap {
         let Some(segment) = self.segment_of_mut(location) else { return false };
         let bytes = location.size_units() * UNIT_BYTES;
         segment.live_bytes += bytes;
-        let leader = segment.first;
-        self.contents.add(leader, hash);
+        let first_region = segment.first_region;
+        self.contents.add(first_region, hash);
         self.live_bytes += bytes;
         true
     }
@@ -475,10 +494,10 @@ impl SpaceMap {
         let Some(segment) = self.segment_of_mut(location) else { return };
         let bytes = segment.live_bytes.min(location.size_units() * UNIT_BYTES);
         segment.live_bytes -= bytes;
-        let leader = segment.first;
+        let first_region = segment.first_region;
         self.live_bytes -= bytes;
-        let is_here = |now: Location| now.seq_bits() == location.seq_bits();
-        self.contents.remove(leader, |hash| find(hash).is_some_and(is_here));
+        let is_in_segment = |current: Location| current.seq_bits() == location.seq_bits();
+        self.contents.remove(first_region, |hash| find(hash).is_some_and(is_in_segment));
     }
 
     /// How many regions a reservation of `len` bytes needs when it starts a segment.
@@ -488,10 +507,11 @@ impl SpaceMap {
 
     /// Returns the first region of each segment that overlaps the regions in `run`.
     pub(crate) fn leaders_in(&self, run: Range<u32>) -> Vec<u32> {
-        let mut leaders: Vec<u32> =
-            run.filter_map(|region| self.owner.get(region as usize).copied().flatten()).collect();
-        leaders.dedup();
-        leaders
+        let mut first_regions: Vec<u32> = run
+            .filter_map(|region| self.region_owners.get(region as usize).copied().flatten())
+            .collect();
+        first_regions.dedup();
+        first_regions
     }
 
     pub(crate) fn region_offset(&self, region: u32) -> u64 {
@@ -501,23 +521,23 @@ impl SpaceMap {
     /// The region that holds a byte of the file.
     pub(crate) fn region_of(&self, offset: u64) -> Option<u32> {
         let region = offset.checked_sub(self.data_offset)? / self.region_size;
-        u32::try_from(region).ok().filter(|region| (*region as usize) < self.owner.len())
+        u32::try_from(region).ok().filter(|region| (*region as usize) < self.region_owners.len())
     }
 
     fn leader_at(&self, offset: u64) -> Option<u32> {
-        self.region_of(offset).and_then(|region| self.owner[region as usize])
+        self.region_of(offset).and_then(|region| self.region_owners[region as usize])
     }
 
     fn segment_end(&self, segment: &Segment) -> u64 {
-        self.region_offset(segment.first + segment.regions)
+        self.region_offset(segment.first_region + segment.region_count)
     }
 
     fn place_in_open(&self, kind: SegmentClass, len: u64, align: u64) -> Option<ExtentReservation> {
-        let leader = self.open[kind as usize]?;
-        let segment = self.segments.get(&leader)?;
+        let first_region = self.open_segments[kind as usize]?;
+        let segment = self.segments.get(&first_region)?;
         let offset = segment.cursor.next_multiple_of(align);
         let fits = offset.checked_add(len)? <= self.segment_end(segment);
-        fits.then_some(ExtentReservation { leader, seq: segment.seq, offset, len })
+        fits.then_some(ExtentReservation { first_region, seq: segment.seq, offset, len })
     }
 
     fn reserve_in_open(
@@ -527,7 +547,7 @@ impl SpaceMap {
         align: u64,
     ) -> Option<ExtentReservation> {
         let reservation = self.place_in_open(kind, len, align)?;
-        self.segments.get_mut(&reservation.leader)?.cursor = reservation.offset + len;
+        self.segments.get_mut(&reservation.first_region)?.cursor = reservation.offset + len;
         Some(reservation)
     }
 
@@ -540,35 +560,39 @@ impl SpaceMap {
         align: u64,
         max_regions: u32,
     ) -> Option<SegmentOpening> {
-        let leader = self.open[kind as usize]?;
-        let segment = self.segments.get(&leader)?;
+        let first_region = self.open_segments[kind as usize]?;
+        let segment = self.segments.get(&first_region)?;
         let end = self.segment_end(segment);
-        let bytes = u64::from(segment.regions) * self.region_size;
-        if end.saturating_sub(segment.cursor) <= bytes / MAX_WASTE_DIVISOR {
+        let segment_bytes = u64::from(segment.region_count) * self.region_size;
+        if end.saturating_sub(segment.cursor) <= segment_bytes / MAX_WASTE_DIVISOR {
             return None;
         }
-        let needed = segment.cursor.next_multiple_of(align).checked_add(len)?.checked_sub(end)?;
-        let gain = self.regions_for(needed);
-        let from = segment.first + segment.regions;
-        let room = (from..from.checked_add(gain)?)
-            .all(|region| self.owner.get(region as usize).is_some_and(Option::is_none));
-        let cap = MAX_EXTENDED_REGIONS.max(self.regions_for(len) + 1);
-        if !room || gain > max_regions || segment.regions + gain > cap {
+        let missing_bytes =
+            segment.cursor.next_multiple_of(align).checked_add(len)?.checked_sub(end)?;
+        let extra_regions = self.regions_for(missing_bytes);
+        let first_new_region = segment.first_region + segment.region_count;
+        let are_regions_free = (first_new_region..first_new_region.checked_add(extra_regions)?)
+            .all(|region| self.region_owners.get(region as usize).is_some_and(Option::is_none));
+        let region_limit = MAX_EXTENDED_REGIONS.max(self.regions_for(len) + 1);
+        if !are_regions_free
+            || extra_regions > max_regions
+            || segment.region_count + extra_regions > region_limit
+        {
             return None;
         }
-        self.free.mark_used(from..from + gain);
-        for region in from..from + gain {
-            self.owner[region as usize] = Some(leader);
+        self.free_runs.mark_used(first_new_region..first_new_region + extra_regions);
+        for region in first_new_region..first_new_region + extra_regions {
+            self.region_owners[region as usize] = Some(first_region);
         }
-        let segment = self.segments.get_mut(&leader)?;
-        segment.regions += gain;
+        let segment = self.segments.get_mut(&first_region)?;
+        segment.region_count += extra_regions;
         Some(SegmentOpening {
             seq: segment.seq,
-            first: segment.first,
-            regions: segment.regions,
+            first_region: segment.first_region,
+            region_count: segment.region_count,
             kind,
-            gained_from: from,
-            sealed: None,
+            first_new_region,
+            sealed_segment: None,
         })
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct Catalog {
     pub(crate) segments: Arc<SegmentAllocator>,
     pub(crate) rules: Arc<PurgeRules>,
     pub(crate) descriptions: DescriptionCache,
-    pub(crate) dropped: DroppedEntries,
+    pub(crate) dropped_entries: DroppedEntries,
     pub(crate) orphans: Arc<OrphanQueue>,
     pub(crate) claims: Arc<BodyClaims>,
     pub(crate) ghosts: GhostTable,
@@ -57,7 +57,7 @@ impl Catalog {
 
     /// Maximum number of bytes that may be reserved for kept (eviction-exempt) objects.
     pub(crate) fn max_kept_bytes(&self) -> u64 {
-        self.keeps.limits.bytes
+        self.keeps.limits.max_bytes
     }
 
     /// Computes the index hash of `key`, keyed with the cache's secret.
@@ -65,9 +65,9 @@ impl Catalog {
         hash_key(&self.secret, key)
     }
 
-    /// Computes the index hash for part number `part` of the body with ID `body`.
-    pub(crate) fn part_hash(&self, body: u64, part: u64) -> u64 {
-        hash_bytes(&self.secret, &part::key(body, part))
+    /// Computes the index hash for part number `part` of the body with ID `body_id`.
+    pub(crate) fn part_hash(&self, body_id: u64, part: u64) -> u64 {
+        hash_bytes(&self.secret, &part::key(body_id, part))
     }
 
     /// Whether the entry must not be evicted, because it is internal cache data or part of an upload in progress. It may still be moved.
@@ -140,7 +140,7 @@ impl Catalog {
     /// Whether the index entry for `hash` was removed or no longer points to `location`, or the segment there was freed.
     pub(crate) fn is_gone(&self, hash: u64, location: Location) -> bool {
         self.is_stale(location)
-            || self.index.find(hash).is_none_or(|now| !now.is_same_extent(location))
+            || self.index.find(hash).is_none_or(|current| !current.is_same_extent(location))
     }
 
     pub(crate) fn region_of(&self, location: Location) -> Option<u32> {
@@ -161,10 +161,10 @@ impl Catalog {
     pub(crate) fn find_and_pin(&self, hash: u64) -> Option<(Location, (u32, u64))> {
         loop {
             let location = self.index.find(hash)?;
-            if let Some(pinned) = self.try_pin(location) {
-                return Some((location, pinned));
+            if let Some(segment) = self.try_pin(location) {
+                return Some((location, segment));
             }
-            self.index.find(hash).filter(|now| !now.is_same_extent(location))?;
+            self.index.find(hash).filter(|current| !current.is_same_extent(location))?;
         }
     }
 
@@ -174,13 +174,13 @@ impl Catalog {
         &self,
         description: &Description,
         location: Location,
-        why: Removal,
+        reason: Removal,
     ) -> bool {
         let remove = || self.index.remove_if(description.hash, location);
-        let is_removed = if why == Removal::Expired {
+        let is_removed = if reason == Removal::Expired {
             remove()
         } else {
-            self.dropped.remove_and_record(description.hash, remove)
+            self.dropped_entries.remove_and_record(description.hash, remove)
         };
         if !is_removed {
             return false;
@@ -191,23 +191,23 @@ impl Catalog {
             // Do not report an internal entry such as a body part. The removal of its owning object is reported instead.
             return true;
         }
-        match why {
+        match reason {
             Removal::Expired => self.counters.expired.add(1),
             Removal::Corrupt => {
                 self.counters.checksum_failures.add(1);
-                tracing::warn!(key = %description.meta.key, offset = description.body, "stored bytes fail their checksum; the object is dropped");
+                tracing::warn!(key = %description.meta.key, offset = description.body_offset, "stored bytes fail their checksum; the object is dropped");
             }
             Removal::Evicted => self.counters.evictions.add(1),
             Removal::Removed => {}
         }
-        self.observer.removed(&description.meta.key, why);
+        self.observer.removed(&description.meta.key, reason);
         true
     }
 
     /// Drops an entry whose header is damaged. The damage is counted and logged only once, because the entry leaves the
     /// index here.
     pub(crate) fn forget_unreadable(&self, hash: u64, location: Location) {
-        if self.dropped.remove_and_record(hash, || self.index.remove_if(hash, location)) {
+        if self.dropped_entries.remove_and_record(hash, || self.index.remove_if(hash, location)) {
             self.subtract_live_bytes(Some(location));
             self.counters.checksum_failures.add(1);
             tracing::warn!(
@@ -223,8 +223,10 @@ impl Catalog {
             return;
         }
         // If the object's segment is already freed, leave the orphaned parts for the eviction thread to find.
-        let Some((leader, seq)) = self.try_pin(location) else { return };
-        self.orphans
-            .push(Orphan::Record { leader, version: Version { unit: location.unit(), seq } });
+        let Some((first_region, seq)) = self.try_pin(location) else { return };
+        self.orphans.push(Orphan::Record {
+            leader: first_region,
+            version: Version { unit: location.unit(), seq },
+        });
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct NewPart {
 /// Consecutive body parts stored in one segment, and the pin that stops that segment from being reused.
 #[derive(Debug)]
 pub(crate) struct PinnedRun {
-    pub(crate) held: HeldSpace,
+    pub(crate) space: HeldSpace,
     pub(crate) parts: Vec<NewPart>,
 }
 
@@ -37,17 +37,17 @@ pub(crate) struct PinnedRun {
 #[derive(Debug)]
 pub(crate) struct BodyClaim {
     claims: Arc<BodyClaims>,
-    pub(crate) divided: DividedBody,
-    parts: u64,
-    pinned: Vec<PinnedRun>,
+    pub(crate) layout: DividedBody,
+    part_count: u64,
+    pinned_runs: Vec<PinnedRun>,
     /// Hashes of the body parts whose disk segments this upload no longer pins. To release those pins, the eviction thread added the parts
     /// to the index before the upload finished.
-    unpinned: Vec<u64>,
+    unpinned_hashes: Vec<u64>,
     /// The final batch of parts, which is journaled together with the object's metadata record.
-    last: Vec<NewPart>,
+    last_batch: Vec<NewPart>,
     /// Whether any of the upload's parts may be in the index already, so that aborting the upload must remove them.
-    is_exposed: bool,
-    kept: bool,
+    may_be_indexed: bool,
+    is_committed: bool,
 }
 
 /// An upload's [`BodyClaim`], shared by the writer and the eviction thread. A large body is stored in parts, which must be committed before
@@ -60,121 +60,121 @@ pub(crate) type SharedClaim = tokio::sync::Mutex<Option<BodyClaim>>;
 pub(crate) struct BodyClaims {
     orphans: Arc<OrphanQueue>,
     /// Each running upload's [`BodyClaim`], by body ID.
-    shared: Mutex<HashMap<u64, Weak<SharedClaim>>>,
-    unpinned: Mutex<HashSet<u64>>,
+    by_body_id: Mutex<HashMap<u64, Weak<SharedClaim>>>,
+    unpinned_hashes: Mutex<HashSet<u64>>,
 }
 
 impl BodyClaims {
     pub(crate) fn new(orphans: Arc<OrphanQueue>) -> Arc<Self> {
-        Arc::new(Self { orphans, shared: Mutex::default(), unpinned: Mutex::default() })
+        Arc::new(Self { orphans, by_body_id: Mutex::default(), unpinned_hashes: Mutex::default() })
     }
 
     /// Creates and registers the [`BodyClaim`] for a new upload.
-    pub(crate) fn begin(self: &Arc<Self>, divided: DividedBody) -> Arc<SharedClaim> {
+    pub(crate) fn begin(self: &Arc<Self>, layout: DividedBody) -> Arc<SharedClaim> {
         let claim = Arc::new(SharedClaim::new(Some(BodyClaim {
             claims: self.clone(),
-            divided,
-            parts: 0,
-            pinned: Vec::new(),
-            unpinned: Vec::new(),
-            last: Vec::new(),
-            is_exposed: false,
-            kept: false,
+            layout,
+            part_count: 0,
+            pinned_runs: Vec::new(),
+            unpinned_hashes: Vec::new(),
+            last_batch: Vec::new(),
+            may_be_indexed: false,
+            is_committed: false,
         })));
-        self.shared.lock().insert(divided.body, Arc::downgrade(&claim));
+        self.by_body_id.lock().insert(layout.body_id, Arc::downgrade(&claim));
         claim
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<SharedClaim>> {
-        self.shared.lock().values().filter_map(Weak::upgrade).collect()
+        self.by_body_id.lock().values().filter_map(Weak::upgrade).collect()
     }
 
     /// Whether `hash` identifies data of a running upload whose disk segment is no longer pinned. The upload still needs that data, so
     /// eviction must check for it and skip it.
     pub(crate) fn has_unpinned_part(&self, hash: u64) -> bool {
-        self.unpinned.lock().contains(&hash)
+        self.unpinned_hashes.lock().contains(&hash)
     }
 }
 
 impl BodyClaim {
     /// Adds a body part. Returns a guard that pins the part's segment while the part is written.
-    pub(crate) fn add(&mut self, part: NewPart, held: HeldSpace) -> IoGuard {
-        self.parts += 1;
-        let leader = held.reservation.leader;
-        if let Some(run) = self.pinned.last_mut().filter(|run| run.leader() == leader) {
+    pub(crate) fn add(&mut self, part: NewPart, space: HeldSpace) -> IoGuard {
+        self.part_count += 1;
+        let first_region = space.reservation.first_region;
+        if let Some(run) = self.pinned_runs.last_mut().filter(|run| run.leader() == first_region) {
             run.parts.push(part);
-            return run.held.io_guard();
+            return run.space.io_guard();
         }
-        let keep = held.io_guard();
-        self.pinned.push(PinnedRun { held, parts: vec![part] });
-        keep
+        let guard = space.io_guard();
+        self.pinned_runs.push(PinnedRun { space, parts: vec![part] });
+        guard
     }
 
     pub(crate) fn pinned(&self) -> &[PinnedRun] {
-        &self.pinned
+        &self.pinned_runs
     }
 
     pub(crate) fn unpinned(&self) -> &[u64] {
-        &self.unpinned
+        &self.unpinned_hashes
     }
 
     /// Notes that parts of the body may enter the index. Must be called before a part is committed, so that the part is
     /// removed if the body is abandoned.
     pub(crate) fn mark_maybe_indexed(&mut self) {
-        if !std::mem::replace(&mut self.is_exposed, true) {
+        if !std::mem::replace(&mut self.may_be_indexed, true) {
             self.claims.orphans.count_claim(true);
         }
     }
 
-    /// Releases this upload's pins on the given segments of the cache file. `leaders` identifies each segment by the number of its first
+    /// Releases this upload's pins on the given segments of the cache file. `first_regions` identifies each segment by the number of its first
     /// region (unit of disk space). The data that the upload wrote to those segments must already be in the index.
-    pub(crate) fn unpin(&mut self, leaders: &HashSet<u32>) {
-        let before = self.unpinned.len();
-        for run in self.pinned.extract_if(.., |run| leaders.contains(&run.leader())) {
-            self.unpinned.extend(run.parts.iter().map(|part| part.hash));
+    pub(crate) fn unpin(&mut self, first_regions: &HashSet<u32>) {
+        let old_len = self.unpinned_hashes.len();
+        for run in self.pinned_runs.extract_if(.., |run| first_regions.contains(&run.leader())) {
+            self.unpinned_hashes.extend(run.parts.iter().map(|part| part.hash));
         }
-        self.claims.unpinned.lock().extend(&self.unpinned[before..]);
+        self.claims.unpinned_hashes.lock().extend(&self.unpinned_hashes[old_len..]);
     }
 
     /// Marks the body as complete, and returns the parts that the caller must now add to the index. The final batch of parts
     /// ([`Self::last`]) is held back, to be committed together with the object.
     pub(crate) fn close(&mut self) -> Vec<NewPart> {
         self.mark_maybe_indexed();
-        let mut early: Vec<NewPart> =
-            self.pinned.iter().flat_map(|run| &run.parts).copied().collect();
-        self.last =
-            early.split_off(early.len().saturating_sub(1) / PARTS_PER_BATCH * PARTS_PER_BATCH);
-        early
+        let mut early_parts: Vec<NewPart> =
+            self.pinned_runs.iter().flat_map(|run| &run.parts).copied().collect();
+        self.last_batch = early_parts
+            .split_off(early_parts.len().saturating_sub(1) / PARTS_PER_BATCH * PARTS_PER_BATCH);
+        early_parts
     }
 
     /// The final batch of parts, to be committed just before the object's metadata record.
     pub(crate) fn last(&self) -> &[NewPart] {
-        &self.last
+        &self.last_batch
     }
 
     /// Consumes the guard without removing the parts. Call it once the object is in the index.
     pub(crate) fn disarm(mut self) {
-        self.kept = true;
+        self.is_committed = true;
     }
 }
 
 impl PinnedRun {
     pub(crate) fn leader(&self) -> u32 {
-        self.held.reservation.leader
+        self.space.reservation.first_region
     }
 }
 
 impl Drop for BodyClaim {
     fn drop(&mut self) {
         let claims = &self.claims;
-        let body = self.divided.body;
-        claims.shared.lock().remove(&body);
-        for hash in &self.unpinned {
-            claims.unpinned.lock().remove(hash);
+        let body_id = self.layout.body_id;
+        claims.by_body_id.lock().remove(&body_id);
+        for hash in &self.unpinned_hashes {
+            claims.unpinned_hashes.lock().remove(hash);
         }
-        if self.is_exposed {
-            if !self.kept {
-                claims.orphans.push(Orphan::Body { body, parts: self.parts });
+        if self.may_be_indexed {
+            if !self.is_committed {
+                claims.orphans.push(Orphan::Body { body: body_id, parts: self.part_count });
             }
             claims.orphans.count_claim(false);
         }

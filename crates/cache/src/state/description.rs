@@ -25,33 +25,33 @@ pub(crate) struct Description {
     pub(crate) generation: u64,
     /// The value of the cache's purge counter when the object was last found not to be purged. Hits skip the purge rules until the counter
     /// changes.
-    judged: AtomicU64,
+    checked_generation: AtomicU64,
     pub(crate) version: Version,
     /// Absolute offset of the body.
-    pub(crate) body: u64,
+    pub(crate) body_offset: u64,
     /// File offset of the checksums that follow the body.
-    pub(crate) trailer: u64,
+    pub(crate) trailer_offset: u64,
     pub(crate) extent_len: u64,
     /// Whether the checksums are followed by a [`ChecksumStamp`], which ties them to this object.
     pub(crate) is_stamped: bool,
     /// The checksum of each 64 KiB chunk of the body, loaded on first use.
-    pub(crate) sums: OnceLock<Box<[[u8; 4]]>>,
+    pub(crate) checksums: OnceLock<Box<[[u8; 4]]>>,
     /// Held while a body range is verified, so that other readers wait for the result instead of repeating the work.
-    pub(crate) checking: Mutex<()>,
+    pub(crate) verify_lock: Mutex<()>,
     /// One bit per 1 MiB of the body, set once that range has passed its checksums. The range must still be verified again if it is reread
     /// from disk (see `read/verify.rs`).
-    verified: Box<[AtomicU64]>,
+    verified_windows: Box<[AtomicU64]>,
     /// Number of windows (1 MiB body ranges) not verified yet. Makes checking the whole body a single load.
-    unverified: AtomicU64,
+    unverified_count: AtomicU64,
     /// Distinguishes the cache's own page evictions from memory pressure. Appending a small object to a disk block evicts that block from
     /// the page cache. If the body ended in the block being appended to when it was last verified, this is the [write
     /// counter](super::pack_tail::PackTail::mark) at that time. Otherwise it is zero.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the body's parts, if the body is stored in parts.
-    pub(crate) places: Mutex<Option<Arc<PartLocations>>>,
+    pub(crate) part_locations: Mutex<Option<Arc<PartLocations>>>,
     /// The number of times that the whole body was copied for encryption in the current timer tick (1 to 10 ms). A high count marks the
     /// object as hot, and its body is then cached on the heap.
-    pub(crate) copied: TickCount,
+    pub(crate) recent_copies: TickCount,
 }
 
 /// The body is verified in steps of this many bytes.
@@ -63,33 +63,34 @@ impl Description {
         hash: u64,
         generation: u64,
         version: Version,
-        parts: ExtentOffsets,
+        offsets: ExtentOffsets,
         annex: HeaderAnnex,
     ) -> Self {
         // A multi-part body needs no verification bits here, because each part tracks them in its own `Description`.
-        let inline = if annex.divided.is_some() { 0 } else { meta.len };
-        let windows = inline.div_ceil(WINDOW_BYTES);
-        let words = usize::try_from(windows.div_ceil(64)).unwrap_or(usize::MAX);
-        let verified = (0..words).map(|_| AtomicU64::new(0)).collect();
-        let ExtentOffsets { body, trailer, extent_len, is_stamped } = parts;
+        let inline_len = if annex.divided.is_some() { 0 } else { meta.len };
+        let window_count = inline_len.div_ceil(WINDOW_BYTES);
+        let word_count = usize::try_from(window_count.div_ceil(64)).unwrap_or(usize::MAX);
+        let verified_windows = (0..word_count).map(|_| AtomicU64::new(0)).collect();
+        let ExtentOffsets { body: body_offset, trailer: trailer_offset, extent_len, is_stamped } =
+            offsets;
         Self {
             meta,
             annex,
             hash,
             generation,
-            judged: AtomicU64::new(generation),
+            checked_generation: AtomicU64::new(generation),
             version,
-            body,
-            trailer,
+            body_offset,
+            trailer_offset,
             extent_len,
             is_stamped,
-            sums: OnceLock::new(),
-            checking: Mutex::default(),
-            verified,
-            unverified: AtomicU64::new(windows),
+            checksums: OnceLock::new(),
+            verify_lock: Mutex::default(),
+            verified_windows,
+            unverified_count: AtomicU64::new(window_count),
             tail_mark: AtomicU64::new(0),
-            places: Mutex::default(),
-            copied: TickCount::default(),
+            part_locations: Mutex::default(),
+            recent_copies: TickCount::default(),
         }
     }
 
@@ -105,14 +106,14 @@ impl Description {
             last_modified_ms: view.last_modified_ms(),
             digest: view.digest(),
         };
-        let parts = ExtentOffsets {
+        let offsets = ExtentOffsets {
             body: offset + u64::from(view.body_offset()),
             trailer: offset + view.trailer_offset(),
             extent_len: view.extent_len(),
             is_stamped: view.is_stamped,
         };
         let version = Version { unit, seq: view.seq() };
-        Self::new(meta, view.key_hash(), view.generation(), version, parts, view.annex())
+        Self::new(meta, view.key_hash(), view.generation(), version, offsets, view.annex())
     }
 
     /// Returns the [`Location`] that the index stores for this object or body part.
@@ -137,7 +138,7 @@ impl Description {
     /// and a non-zero lifetime.
     pub(crate) fn is_listed(&self, now_ms: u64) -> bool {
         let meta = &self.meta;
-        !meta.is_expired(now_ms) || (self.annex.outlives && !meta.is_expired(meta.stored_ms))
+        !meta.is_expired(now_ms) || (self.annex.outlives_expiry && !meta.is_expired(meta.stored_ms))
     }
 
     /// Returns the on-disk length, including header and checksums, in 64-byte units.
@@ -161,8 +162,8 @@ impl Description {
 
     /// The number of checksums in this extent.
     pub(crate) fn chunks(&self) -> usize {
-        let inline = if self.annex.divided.is_some() { 0 } else { self.meta.len };
-        usize::try_from(inline.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)
+        let inline_len = if self.annex.divided.is_some() { 0 } else { self.meta.len };
+        usize::try_from(inline_len.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)
     }
 
     /// Length in bytes of the trailer: the chunk checksums and the optional [`ChecksumStamp`].
@@ -173,39 +174,40 @@ impl Description {
     /// Parses the chunk checksums from `trailer`, the bytes that follow the body. Returns `None` if the trailer is truncated or was not
     /// written for this object.
     pub(crate) fn parse_sums<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
-        let (sums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
+        let (checksums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
         let stamp = ChecksumStamp { hash: self.hash, stored_ms: self.meta.stored_ms };
-        let is_own = !self.is_stamped || rest.first() == Some(&stamp.compute(sums.as_flattened()));
-        is_own.then_some(sums)
+        let is_stamp_valid =
+            !self.is_stamped || rest.first() == Some(&stamp.compute(checksums.as_flattened()));
+        is_stamp_valid.then_some(checksums)
     }
 
     /// Returns the value of the cache's purge counter when the object was last found not to be purged. Hits skip the purge rules until the
     /// counter changes.
     pub(crate) fn checked_generation(&self) -> u64 {
-        self.judged.load(Ordering::Relaxed)
+        self.checked_generation.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_checked_generation(&self, generation: u64) {
-        self.judged.fetch_max(generation, Ordering::Relaxed);
+        self.checked_generation.fetch_max(generation, Ordering::Relaxed);
     }
 
     pub(crate) fn is_verified(&self, window: u64) -> bool {
-        let (word, bit) = Self::word_and_mask(window);
-        self.verified.get(word).is_some_and(|w| w.load(Ordering::Acquire) & bit != 0)
+        let (word, mask) = Self::word_and_mask(window);
+        self.verified_windows.get(word).is_some_and(|w| w.load(Ordering::Acquire) & mask != 0)
     }
 
     pub(crate) fn set_verified(&self, window: u64) {
-        let (word, bit) = Self::word_and_mask(window);
-        if let Some(w) = self.verified.get(word)
-            && w.fetch_or(bit, Ordering::AcqRel) & bit == 0
+        let (word, mask) = Self::word_and_mask(window);
+        if let Some(w) = self.verified_windows.get(word)
+            && w.fetch_or(mask, Ordering::AcqRel) & mask == 0
         {
-            self.unverified.fetch_sub(1, Ordering::AcqRel);
+            self.unverified_count.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
     /// Whether the whole body has passed its checksums.
     pub(crate) fn is_verified_whole(&self) -> bool {
-        self.unverified.load(Ordering::Acquire) == 0
+        self.unverified_count.load(Ordering::Acquire) == 0
     }
 
     fn word_and_mask(window: u64) -> (usize, u64) {
@@ -213,16 +215,23 @@ impl Description {
     }
 
     fn weight(&self) -> u64 {
-        let tags: usize = self.meta.tags.iter().map(|tag| tag.len() + size_of::<String>()).sum();
-        let text =
-            self.meta.key.len() + self.meta.content_type.as_ref().map_or(0, String::len) + tags;
+        let tag_bytes: usize =
+            self.meta.tags.iter().map(|tag| tag.len() + size_of::<String>()).sum();
+        let text_bytes = self.meta.key.len()
+            + self.meta.content_type.as_ref().map_or(0, String::len)
+            + tag_bytes;
         // The total includes this struct, plus 112 bytes for the overhead of three allocations and a map slot.
-        let attributes = self.annex.attributes.len();
-        let parts = self.annex.divided.map_or(0, |divided| divided.part_count(self.meta.len));
-        let places = PART_LOCATION_BYTES
-            * usize::try_from(parts).unwrap_or(usize::MAX / PART_LOCATION_BYTES);
-        let checks = self.verified.len() * 8 + self.chunks() * 4;
-        (size_of::<Self>() + text + attributes + places + checks + 112) as u64
+        let attribute_bytes = self.annex.attributes.len();
+        let part_count = self.annex.divided.map_or(0, |layout| layout.part_count(self.meta.len));
+        let location_bytes = PART_LOCATION_BYTES
+            * usize::try_from(part_count).unwrap_or(usize::MAX / PART_LOCATION_BYTES);
+        let verification_bytes = self.verified_windows.len() * 8 + self.chunks() * 4;
+        (size_of::<Self>()
+            + text_bytes
+            + attribute_bytes
+            + location_bytes
+            + verification_bytes
+            + 112) as u64
     }
 }
 
@@ -252,8 +261,8 @@ impl Weighter<Version, Arc<Description>> for ByWeight {
 
 impl DescriptionCache {
     pub(crate) fn new(capacity_bytes: u64) -> Self {
-        let expected = usize::try_from(capacity_bytes / 400).unwrap_or(usize::MAX).max(16);
-        Self { cache: Cache::with_weighter(expected, capacity_bytes.max(1), ByWeight) }
+        let estimated_items = usize::try_from(capacity_bytes / 400).unwrap_or(usize::MAX).max(16);
+        Self { cache: Cache::with_weighter(estimated_items, capacity_bytes.max(1), ByWeight) }
     }
 
     pub(crate) fn find(&self, version: Version) -> Option<Arc<Description>> {

@@ -30,7 +30,7 @@ pub(crate) struct Disk {
     pub(crate) device: Arc<dyn Device>,
     /// The I/O backend, for reads and writes on threads that must not block.
     pub(crate) io: Arc<dyn IoEngine>,
-    pub(crate) blocking: Arc<BlockingPool>,
+    pub(crate) blocking_pool: Arc<BlockingPool>,
     pub(crate) memory: MemoryPools,
     pub(crate) counters: Arc<CacheCounters>,
     pub(crate) pack_tail: Arc<PackTail>,
@@ -60,9 +60,9 @@ impl Disk {
     /// A failed flush may lose the writes of all threads, but the OS reports the error to only one of them. So a write is durable only if
     /// this count is unchanged since before the write.
     pub(crate) fn flush(&self) -> io::Result<u64> {
-        let mut failed = self.failed_flushes.lock();
-        self.device.sync().inspect_err(|_| *failed += 1)?;
-        Ok(*failed)
+        let mut failed_flushes = self.failed_flushes.lock();
+        self.device.sync().inspect_err(|_| *failed_flushes += 1)?;
+        Ok(*failed_flushes)
     }
 
     /// Flushes the device. `failed_flushes` is the failure count from before the caller's writes. Fails if any flush has failed since then,
@@ -95,34 +95,34 @@ impl Disk {
         self.short_buffer(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
     }
 
-    /// Acquires an empty buffer for writing a long body. `written` is the number of bytes written so far, and `left` is the number
-    /// remaining, if known. Tries the RAM cache's memory first. Otherwise takes a large pooled buffer if `left` would fill it, or else
+    /// Acquires an empty buffer for writing a long body. `written` is the number of bytes written so far, and `remaining` is the number
+    /// remaining, if known. Tries the RAM cache's memory first. Otherwise takes a large pooled buffer if `remaining` would fill it, or else
     /// returns `None`. Implements [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
     pub(crate) fn body_buffer(
         &self,
         written: u64,
-        left: Option<u64>,
+        remaining: Option<u64>,
     ) -> Result<Option<BodyBuffer>, BufferError> {
-        match self.memory.frames.allocate_buffer(written, left) {
-            None => Ok(self.long_buffer(left.unwrap_or(0))?.map(BodyBuffer::from)),
-            framed => Ok(framed),
+        match self.memory.frames.allocate_buffer(written, remaining) {
+            None => Ok(self.long_buffer(remaining.unwrap_or(0))?.map(BodyBuffer::from)),
+            frame_buffer => Ok(frame_buffer),
         }
     }
 
-    /// Acquires a large buffer if the `left` remaining bytes of a body would fill it. Returns `None` otherwise, so that a short body does
+    /// Acquires a large buffer if the `remaining` remaining bytes of a body would fill it. Returns `None` otherwise, so that a short body does
     /// not waste memory.
-    pub(crate) fn long_buffer(&self, left: u64) -> Result<Option<PooledBuffer>, BufferError> {
-        if left < LONG_BUFFER_BYTES as u64 {
+    pub(crate) fn long_buffer(&self, remaining: u64) -> Result<Option<PooledBuffer>, BufferError> {
+        if remaining < LONG_BUFFER_BYTES as u64 {
             return Ok(None);
         }
-        let has_kept = self.memory.long.stats().outstanding < POOLED_LONG_BUFFERS as u64;
-        let pool = if has_kept { &self.memory.long } else { &self.memory.spare };
+        let has_pooled_buffer = self.memory.long.stats().outstanding < POOLED_LONG_BUFFERS as u64;
+        let pool = if has_pooled_buffer { &self.memory.long } else { &self.memory.spare };
         pool.acquire(LONG_BUFFER_BYTES).map(Some)
     }
 
-    pub(crate) fn io_error(&self, what: &'static str, source: io::Error) -> CacheError {
+    pub(crate) fn io_error(&self, operation: &'static str, source: io::Error) -> CacheError {
         self.counters.io_errors.add(1);
-        CacheError::Io { what, path: self.path.clone(), source }
+        CacheError::Io { what: operation, path: self.path.clone(), source }
     }
 
     /// Returns the size of the first read for the header at `offset`: one block, or less at the end of the file.
@@ -131,12 +131,12 @@ impl Disk {
         usize::try_from((self.layout.size - offset).min(BLOCK_BYTES)).unwrap_or(0)
     }
 
-    /// Returns the full length of the header at `offset`, if the bytes read so far (`found`) hold only its beginning. Returns `None` if the
+    /// Returns the full length of the header at `offset`, if the bytes read so far (`prefix`) hold only its beginning. Returns `None` if the
     /// header is complete or invalid.
-    pub(crate) fn longer_header_len(&self, found: &[u8], offset: u64) -> Option<usize> {
-        let len = ExtentHeader::peek_len(found)?.min(MAX_HEADER_BYTES);
-        let inside = len as u64 <= self.layout.size - offset;
-        (len > found.len() && inside).then_some(len)
+    pub(crate) fn longer_header_len(&self, prefix: &[u8], offset: u64) -> Option<usize> {
+        let len = ExtentHeader::peek_len(prefix)?.min(MAX_HEADER_BYTES);
+        let is_in_bounds = len as u64 <= self.layout.size - offset;
+        (len > prefix.len() && is_in_bounds).then_some(len)
     }
 
     /// Reads the header of the object or body part at file offset `offset`. Blocks.
@@ -147,7 +147,7 @@ impl Disk {
             buffer.set_len(len).map_err(io::Error::other)?;
             self.device.read_at(&mut buffer, offset)?;
             match self.longer_header_len(&buffer, offset) {
-                Some(longer) => len = longer,
+                Some(header_len) => len = header_len,
                 None => return Ok(buffer),
             }
         }

@@ -29,7 +29,7 @@ pub(crate) struct EvictedObject {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueSnapshot {
     /// The newest segment's position in the eviction order. Higher values are newer.
-    pub(crate) youngest: u64,
+    pub(crate) newest_position: u64,
     /// The eviction-order position of the oldest segment in the main queue (reused objects), or `None` if that queue is empty.
     pub(crate) oldest_in_main: Option<u64>,
     /// The percentage of the used space that is in the probation queue (new objects).
@@ -41,9 +41,9 @@ struct State {
     /// A direct-mapped table of recently evicted keys (ghosts). A collision overwrites the older entry, and zero marks an empty slot.
     slots: Vec<u64>,
     /// Total bytes evicted from the probation queue and from the main queue. These totals serve as clocks for ageing the remembered keys.
-    evicted: [u64; 2],
+    evicted_bytes: [u64; 2],
     /// The target size in bytes of the probation queue (new objects).
-    probation: u64,
+    probation_target: u64,
     queues: QueueSnapshot,
 }
 
@@ -81,13 +81,13 @@ const TICK_MASK: u64 = (1 << (AGE_SHIFT - TICK_SHIFT)) - 1;
 
 impl GhostTable {
     pub(crate) fn new(capacity: u64, max_entries: u64) -> Self {
-        let slots = usize::try_from(max_entries / ENTRIES_PER_SLOT).unwrap_or(0).max(1024);
-        let probation = capacity / 100 * PROBATION_PERCENT.0;
+        let slot_count = usize::try_from(max_entries / ENTRIES_PER_SLOT).unwrap_or(0).max(1024);
+        let probation_target = capacity / 100 * PROBATION_PERCENT.0;
         // The zeroed table uses no physical memory until evictions write to it.
         let state = State {
-            slots: vec![0; slots],
-            evicted: [0; 2],
-            probation,
+            slots: vec![0; slot_count],
+            evicted_bytes: [0; 2],
+            probation_target,
             queues: QueueSnapshot::default(),
         };
         Self { capacity, state: Mutex::new(state) }
@@ -99,22 +99,26 @@ impl GhostTable {
         EvictedObject { hash, bytes, from_main, unused_since }: EvictedObject,
     ) {
         let mut state = self.state.lock();
-        let evicted = &mut state.evicted[usize::from(from_main)];
-        *evicted = evicted.wrapping_add(bytes);
-        let tick = self.bytes_to_ticks(*evicted) & TICK_MASK;
-        let youngest = state.queues.youngest;
-        let used = unused_since.map_or(youngest, |age| age.min(youngest)) & AGE_MASK;
+        let evicted_bytes = &mut state.evicted_bytes[usize::from(from_main)];
+        *evicted_bytes = evicted_bytes.wrapping_add(bytes);
+        let tick = self.bytes_to_ticks(*evicted_bytes) & TICK_MASK;
+        let newest_position = state.queues.newest_position;
+        let last_use =
+            unused_since.map_or(newest_position, |age| age.min(newest_position)) & AGE_MASK;
         // Store log2 of the size, rounded to the nearest power of two. The value is at least 1, because an all-zero slot means empty.
-        let size = u64::from((bytes + bytes / 2).max(2).ilog2());
-        let times = used << AGE_SHIFT | tick << TICK_SHIFT;
+        let size_log2 = u64::from((bytes + bytes / 2).max(2).ilog2());
+        let time_bits = last_use << AGE_SHIFT | tick << TICK_SHIFT;
         *state.slot(hash) =
-            hash >> TAG_SHIFT << TAG_SHIFT | times | size << 1 | u64::from(from_main);
+            hash >> TAG_SHIFT << TAG_SHIFT | time_bits | size_log2 << 1 | u64::from(from_main);
     }
 
     /// Updates the snapshot of the eviction queues, which decides where an evicted key goes when it is stored again.
     pub(crate) fn update_queues(&self, queues: QueueSnapshot) {
-        let known = &mut self.state.lock().queues;
-        *known = QueueSnapshot { youngest: known.youngest.max(queues.youngest), ..queues };
+        let snapshot = &mut self.state.lock().queues;
+        *snapshot = QueueSnapshot {
+            newest_position: snapshot.newest_position.max(queues.newest_position),
+            ..queues
+        };
     }
 
     /// Whether the table remembers an eviction of this key hash, however long ago.
@@ -133,52 +137,53 @@ impl GhostTable {
         }
         let ghost = std::mem::take(slot);
         let from_main = ghost & 1 == 1;
-        let now = self.bytes_to_ticks(state.evicted[usize::from(from_main)]);
-        let ticks = now.wrapping_sub(ghost >> TICK_SHIFT) & TICK_MASK;
-        let QueueSnapshot { youngest, oldest_in_main, probation_percent } = state.queues;
-        let used = youngest.saturating_sub(youngest.wrapping_sub(ghost >> AGE_SHIFT) & AGE_MASK);
-        let beats_main = oldest_in_main.is_some_and(|oldest| used >= oldest);
+        let current_tick = self.bytes_to_ticks(state.evicted_bytes[usize::from(from_main)]);
+        let elapsed_ticks = current_tick.wrapping_sub(ghost >> TICK_SHIFT) & TICK_MASK;
+        let QueueSnapshot { newest_position, oldest_in_main, probation_percent } = state.queues;
+        let last_use = newest_position
+            .saturating_sub(newest_position.wrapping_sub(ghost >> AGE_SHIFT) & AGE_MASK);
+        let is_newer_than_main = oldest_in_main.is_some_and(|oldest| last_use >= oldest);
         // Resize the queues after a premature eviction. Growing probation displaces the oldest objects in main, so do that only if this key
         // was used no earlier than they were.
-        if ticks < PREMATURE_TICKS && (from_main || beats_main) {
+        if elapsed_ticks < PREMATURE_TICKS && (from_main || is_newer_than_main) {
             let bytes = 1u64 << (ghost >> 1 & 63);
             let step = bytes.saturating_mul(STEP_FACTOR).min(self.capacity / MAX_STEP_DIVISOR);
             // A premature eviction from main counts double, because objects in main have already proved useful.
-            let moved = if from_main {
-                state.probation.saturating_sub(2 * step)
+            let new_target = if from_main {
+                state.probation_target.saturating_sub(2 * step)
             } else {
-                state.probation + step
+                state.probation_target + step
             };
-            let percent = self.capacity / 100;
-            state.probation =
-                moved.clamp(percent * PROBATION_PERCENT.0, percent * PROBATION_PERCENT.1);
+            let one_percent = self.capacity / 100;
+            state.probation_target = new_target
+                .clamp(one_percent * PROBATION_PERCENT.0, one_percent * PROBATION_PERCENT.1);
         }
         let has_room = oldest_in_main.is_none()
             || probation_percent
-                > self.percent_of_capacity(state.probation) + PROBATION_MARGIN_PERCENT;
+                > self.percent_of_capacity(state.probation_target) + PROBATION_MARGIN_PERCENT;
         // Free room in main does not readmit a key that main itself evicted to make that room. In a cyclic scan, each returning key would
         // push out the next.
-        ticks < LIFETIME_TICKS && (beats_main || has_room && !from_main)
+        elapsed_ticks < LIFETIME_TICKS && (is_newer_than_main || has_room && !from_main)
     }
 
     /// The target size of the probation queue (new objects), as a percentage of the used space.
     pub(crate) fn probation_percent(&self) -> u64 {
-        self.percent_of_capacity(self.state.lock().probation)
+        self.percent_of_capacity(self.state.lock().probation_target)
     }
 
     fn percent_of_capacity(&self, bytes: u64) -> u64 {
         bytes / (self.capacity / 100).max(1)
     }
 
-    fn bytes_to_ticks(&self, evicted: u64) -> u64 {
-        evicted / (self.capacity / TICKS_PER_CACHE).max(1)
+    fn bytes_to_ticks(&self, evicted_bytes: u64) -> u64 {
+        evicted_bytes / (self.capacity / TICKS_PER_CACHE).max(1)
     }
 }
 
 impl State {
     fn slot(&mut self, hash: u64) -> &mut u64 {
-        let at = usize::try_from(hash % self.slots.len() as u64).unwrap_or(0);
-        &mut self.slots[at]
+        let index = usize::try_from(hash % self.slots.len() as u64).unwrap_or(0);
+        &mut self.slots[index]
     }
 }
 
@@ -199,7 +204,11 @@ mod tests {
     /// Queues in which main has all of its share.
     fn full(oldest_in_main: u64) -> QueueSnapshot {
         let youngest = oldest_in_main + 100;
-        QueueSnapshot { youngest, oldest_in_main: Some(oldest_in_main), probation_percent: 10 }
+        QueueSnapshot {
+            newest_position: youngest,
+            oldest_in_main: Some(oldest_in_main),
+            probation_percent: 10,
+        }
     }
 
     #[test]

@@ -35,32 +35,32 @@ pub struct KeepSummary {
 pub(crate) struct ActiveKeeps {
     pub(crate) limits: KeepLimits,
     /// Whether `table` is non-empty. Lets lookups skip the lock when nothing is exempt from eviction.
-    is_any: AtomicBool,
+    has_keeps: AtomicBool,
     table: RwLock<Arc<KeepTable>>,
     /// Held by the eviction thread while it acts on a snapshot of `table`, so that an update can wait until the old snapshot is out of use.
-    pub(crate) evicting: Mutex<()>,
+    pub(crate) eviction_lock: Mutex<()>,
 }
 
 /// The limits on the disk space and index entries that all keeps (eviction exemptions) together may reserve.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepLimits {
     layout: FileLayout,
-    pub(crate) bytes: u64,
+    pub(crate) max_bytes: u64,
     /// Maximum number of index entries that keeps (eviction exemptions) may reserve.
-    pub(crate) entries: u64,
+    pub(crate) max_entries: u64,
 }
 
 /// A snapshot of all keeps (eviction exemptions). Cloning is O(1), so a change is prepared on a clone while lookups continue.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeepTable {
-    by_end: SharedSet<(u64, Arc<KeepEntry>)>,
+    by_expiry: SharedSet<(u64, Arc<KeepEntry>)>,
     /// The keeps (eviction exemptions) that have been written to disk, sorted by their unique names.
     by_name: SharedSet<Arc<KeepEntry>>,
     stem_bytes: SharedSet<StemValue>,
-    stem_ends: SharedSet<StemValue>,
+    stem_expiries: SharedSet<StemValue>,
     /// `(expiry time, on-disk slot)` of each keep (eviction exemption) that lists at least one key prefix. The last element tells when all
     /// protection ends.
-    protecting: SharedSet<(u64, u32)>,
+    protection_expiries: SharedSet<(u64, u32)>,
     keep_count: u64,
     stem_count: u64,
     /// Total bytes reserved by all keeps. A `u128` never needs to saturate, so the total stays exact when a keep is subtracted again.
@@ -79,7 +79,7 @@ pub(crate) struct Footprint {
 /// A stem (key prefix) that protects a key from eviction, and when that protection ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CoveringStem {
-    pub(crate) stem: u64,
+    pub(crate) stem_hash: u64,
     pub(crate) until_ms: u64,
 }
 
@@ -108,14 +108,19 @@ struct StemValue {
 
 impl ActiveKeeps {
     pub(crate) fn new(layout: FileLayout, max_entries: u64) -> Self {
-        let bytes = u64::from(layout.regions) * keepable_in_region(&layout);
-        let limits = KeepLimits { layout, bytes, entries: max_entries / 4 * 3 };
-        Self { limits, is_any: false.into(), table: RwLock::default(), evicting: Mutex::default() }
+        let max_bytes = u64::from(layout.regions) * keepable_in_region(&layout);
+        let limits = KeepLimits { layout, max_bytes, max_entries: max_entries / 4 * 3 };
+        Self {
+            limits,
+            has_keeps: false.into(),
+            table: RwLock::default(),
+            eviction_lock: Mutex::default(),
+        }
     }
 
     /// Returns the unexpired keeps (eviction exemptions), or `None` if there are none. Does not call `now_ms` if the table is empty.
     pub(crate) fn current(&self, now_ms: impl FnOnce() -> u64) -> Option<Arc<KeepTable>> {
-        if !self.is_any.load(Ordering::Acquire) {
+        if !self.has_keeps.load(Ordering::Acquire) {
             return None;
         }
         let now_ms = now_ms();
@@ -125,34 +130,34 @@ impl ActiveKeeps {
         }
         let mut table = self.table.write();
         if now_ms >= table.first_end_ms() {
-            let mut next = KeepTable::clone(&table);
-            while let Some((_, ended)) =
-                next.by_end.first().filter(|ending| ending.0 <= now_ms).cloned()
+            let mut new_table = KeepTable::clone(&table);
+            while let Some((_, expired_keep)) =
+                new_table.by_expiry.first().filter(|entry| entry.0 <= now_ms).cloned()
             {
-                next.remove(&ended, &self.limits);
+                new_table.remove(&expired_keep, &self.limits);
             }
-            *table = Arc::new(next);
-            self.is_any.store(table.keep_count > 0, Ordering::Release);
+            *table = Arc::new(new_table);
+            self.has_keeps.store(table.keep_count > 0, Ordering::Release);
         }
         Some(table.clone()).filter(|table| table.keep_count > 0)
     }
 
-    /// Replaces the keep table with `next`. Blocks until evictions that rely on the old table have finished.
-    pub(crate) fn publish(&self, next: KeepTable) {
+    /// Replaces the keep table with `new_table`. Blocks until evictions that rely on the old table have finished.
+    pub(crate) fn publish(&self, new_table: KeepTable) {
         let mut table = self.table.write();
-        self.is_any.store(next.keep_count > 0, Ordering::Release);
+        self.has_keeps.store(new_table.keep_count > 0, Ordering::Release);
         // Drop the old table only after releasing the lock, so that lookups do not wait while it is freed.
-        let _earlier = std::mem::replace(&mut *table, Arc::new(next));
+        let _old_table = std::mem::replace(&mut *table, Arc::new(new_table));
         drop(table);
-        drop(self.evicting.lock());
+        drop(self.eviction_lock.lock());
     }
 }
 
 /// Returns how many bytes of each region (the cache file's allocation unit) may be exempted from eviction. This is normally three quarters.
 /// The share is lower for small regions, because large bodies are stored in fixed-size parts, which leave more of a small region unused.
 fn keepable_in_region(layout: &FileLayout) -> u64 {
-    let region = layout.region_size;
-    (part::bytes_in_region(region) + region / 16).min(region) / 4 * 3
+    let region_size = layout.region_size;
+    (part::bytes_in_region(region_size) + region_size / 16).min(region_size) / 4 * 3
 }
 
 impl KeepLimits {
@@ -161,53 +166,60 @@ impl KeepLimits {
         Self::footprint_in(self.layout.region_size, len)
     }
 
-    /// Estimates the disk space and index entries needed for a body of `len` bytes, in a cache file with a region size of `region` bytes.
-    pub(crate) fn footprint_in(region: u64, len: u64) -> Footprint {
+    /// Estimates the disk space and index entries needed for a body of `len` bytes, in a cache file with a region size of `region_size` bytes.
+    pub(crate) fn footprint_in(region_size: u64, len: u64) -> Footprint {
         if len < CHUNK_BYTES as u64 {
             return Footprint { bytes: len + HEADER_BYTES, entries: 1 };
         }
-        let divided = DividedBody { body: 0, part_bytes: part::choose_size(region) };
-        let parts = divided.part_count(len);
-        let last = divided.part_range(parts - 1, len);
+        let layout = DividedBody { body_id: 0, part_bytes: part::choose_size(region_size) };
+        let part_count = layout.part_count(len);
+        let last_range = layout.part_range(part_count - 1, len);
         // Charge the last part for its share of a region, because parts of some lengths pack less tightly than full-size parts.
-        let in_region = (region / large_extent_len(len - last.start)).max(1);
-        let padded = last.start + part::bytes_in_region(region) / in_region;
-        Footprint { bytes: padded.max(len) + HEADER_BYTES, entries: parts + 1 }
+        let parts_per_region = (region_size / large_extent_len(len - last_range.start)).max(1);
+        let padded_len = last_range.start + part::bytes_in_region(region_size) / parts_per_region;
+        Footprint { bytes: padded_len.max(len) + HEADER_BYTES, entries: part_count + 1 }
     }
 
-    /// Checks that `next`, a proposed table of keeps (eviction exemptions), is within the limits. If the current table `before` already
-    /// exceeds the limit on disk space or index entries, `next` may use as much as `before`. The caller can raise the disk space limit to
-    /// `most_bytes`.
+    /// Checks that `new_table`, a proposed table of keeps (eviction exemptions), is within the limits. If the current table `old_table` already
+    /// exceeds the limit on disk space or index entries, `new_table` may use as much as `old_table`. The caller can raise the disk space limit to
+    /// `raised_limit`.
     pub(crate) fn check(
         &self,
-        next: &KeepTable,
-        before: &KeepTable,
-        most_bytes: u64,
+        new_table: &KeepTable,
+        old_table: &KeepTable,
+        raised_limit: u64,
     ) -> Result<(), CacheError> {
-        let needed = next.claimed().bytes;
-        let allowed = self.bytes;
-        if needed > allowed.max(most_bytes).max(before.claimed().bytes) {
-            let regions = (needed - allowed).div_ceil(keepable_in_region(&self.layout));
-            let more = regions.saturating_mul(self.layout.region_size);
-            let size = self.layout.size.saturating_add(more);
+        let needed = new_table.claimed().bytes;
+        let allowed = self.max_bytes;
+        if needed > allowed.max(raised_limit).max(old_table.claimed().bytes) {
+            let extra_regions = (needed - allowed).div_ceil(keepable_in_region(&self.layout));
+            let extra_bytes = extra_regions.saturating_mul(self.layout.region_size);
+            let size = self.layout.size.saturating_add(extra_bytes);
             return Err(CacheError::KeepTooLarge { needed, allowed, size });
         }
-        let entries = self.entries.max(before.claimed().entries);
-        let most_keeps = u64::from(keep::slot_count(&self.layout)) - 1;
-        check_limit("entries of the index", next.claimed().entries, entries)?;
-        check_limit("names of objects", next.stem_count, MAX_STEMS)?;
-        check_limit("keeps", next.keep_count, most_keeps)
+        let max_entries = self.max_entries.max(old_table.claimed().entries);
+        let max_keeps = u64::from(keep::slot_count(&self.layout)) - 1;
+        check_limit("entries of the index", new_table.claimed().entries, max_entries)?;
+        check_limit("names of objects", new_table.stem_count, MAX_STEMS)?;
+        check_limit("keeps", new_table.keep_count, max_keeps)
     }
 }
 
-pub(crate) fn check_limit(what: &'static str, needed: u64, allowed: u64) -> Result<(), CacheError> {
-    if needed > allowed { Err(CacheError::KeepOverLimit { what, needed, allowed }) } else { Ok(()) }
+pub(crate) fn check_limit(
+    resource: &'static str,
+    needed: u64,
+    allowed: u64,
+) -> Result<(), CacheError> {
+    if needed > allowed {
+        Err(CacheError::KeepOverLimit { what: resource, needed, allowed })
+    } else {
+        Ok(())
+    }
 }
 
 impl KeepEntry {
     pub(crate) fn new(keep: &Keep, slot: u32, sequence: u64, secret: &[u8; 16]) -> Arc<Self> {
-        let stems =
-            keep.stems.iter().map(|declared| (hash_key(secret, &declared.stem), declared.bytes));
+        let stems = keep.stems.iter().map(|stem| (hash_key(secret, &stem.stem), stem.bytes));
         let mut stems: Vec<(u64, u64)> = stems.collect();
         // Sort in descending order, so that deduplication retains the largest size declared for each stem.
         stems.sort_unstable_by(|first, other| other.cmp(first));
@@ -227,11 +239,13 @@ impl KeepTable {
         let stem_bytes = sorted_values(entries, |_, bytes| bytes);
         let mut table = Self {
             stem_bytes: SharedSet::from_sorted(&stem_bytes),
-            stem_ends: SharedSet::from_sorted(&sorted_values(entries, |entry, _| entry.until_ms)),
+            stem_expiries: SharedSet::from_sorted(&sorted_values(entries, |entry, _| {
+                entry.until_ms
+            })),
             ..Self::default()
         };
-        for of_stem in stem_bytes.chunk_by(|entry, next| entry.hash == next.hash) {
-            table.replace_claim(None, of_stem.last().map(|greatest| greatest.value), limits);
+        for stem_sizes in stem_bytes.chunk_by(|entry, next| entry.hash == next.hash) {
+            table.replace_claim(None, stem_sizes.last().map(|greatest| greatest.value), limits);
         }
         for entry in entries {
             table.insert_record(entry, limits);
@@ -245,10 +259,10 @@ impl KeepTable {
     pub(crate) fn insert(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
         for &(hash, bytes) in &entry.stems {
-            let others = self.declared_size(hash);
-            self.replace_claim(others, others.max(Some(bytes)), limits);
+            let max_other_size = self.declared_size(hash);
+            self.replace_claim(max_other_size, max_other_size.max(Some(bytes)), limits);
             self.stem_bytes.insert(StemValue { hash, value: bytes, slot });
-            self.stem_ends.insert(StemValue { hash, value: until_ms, slot });
+            self.stem_expiries.insert(StemValue { hash, value: until_ms, slot });
         }
         self.insert_record(entry, limits);
     }
@@ -258,9 +272,9 @@ impl KeepTable {
         let KeepEntry { slot, until_ms, .. } = **entry;
         self.replace_claim(None, Some(large_extent_len(entry.record_bytes)), limits);
         if !entry.stems.is_empty() {
-            self.protecting.insert((until_ms, slot));
+            self.protection_expiries.insert((until_ms, slot));
         }
-        self.by_end.insert((until_ms, entry.clone()));
+        self.by_expiry.insert((until_ms, entry.clone()));
         self.keep_count += 1;
         self.stem_count += entry.stems.len() as u64;
     }
@@ -272,23 +286,24 @@ impl KeepTable {
         entry: &Arc<KeepEntry>,
         limits: &KeepLimits,
     ) -> Option<Arc<KeepEntry>> {
-        let earlier = self.find(&entry.name).inspect(|earlier| self.remove(earlier, limits));
+        let replaced_keep =
+            self.find(&entry.name).inspect(|replaced_keep| self.remove(replaced_keep, limits));
         self.by_name.insert(entry.clone());
-        earlier
+        replaced_keep
     }
 
     /// Removes a keep (eviction exemption), which must be in the table, and releases its reserved space.
     pub(crate) fn remove(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
-        self.protecting.remove(&(until_ms, slot));
+        self.protection_expiries.remove(&(until_ms, slot));
         for &(hash, bytes) in &entry.stems {
             self.stem_bytes.remove(&StemValue { hash, value: bytes, slot });
-            self.stem_ends.remove(&StemValue { hash, value: until_ms, slot });
-            let others = self.declared_size(hash);
-            self.replace_claim(others.max(Some(bytes)), others, limits);
+            self.stem_expiries.remove(&StemValue { hash, value: until_ms, slot });
+            let max_other_size = self.declared_size(hash);
+            self.replace_claim(max_other_size.max(Some(bytes)), max_other_size, limits);
         }
         self.replace_claim(Some(large_extent_len(entry.record_bytes)), None, limits);
-        self.by_end.remove(&(until_ms, entry.clone()));
+        self.by_expiry.remove(&(until_ms, entry.clone()));
         self.by_name.remove(entry);
         self.keep_count -= 1;
         self.stem_count -= entry.stems.len() as u64;
@@ -307,17 +322,17 @@ impl KeepTable {
 
     /// The disk space and index entries reserved for all kept objects and for the keeps' own records.
     pub(crate) fn claimed(&self) -> Footprint {
-        let narrow = |sum| u64::try_from(sum).unwrap_or(u64::MAX);
-        Footprint { bytes: narrow(self.claimed_bytes), entries: narrow(self.claimed_entries) }
+        let to_u64 = |sum| u64::try_from(sum).unwrap_or(u64::MAX);
+        Footprint { bytes: to_u64(self.claimed_bytes), entries: to_u64(self.claimed_entries) }
     }
 
     pub(crate) fn first_end_ms(&self) -> u64 {
-        self.by_end.first().map_or(Keep::FOREVER, |(end, _)| *end)
+        self.by_expiry.first().map_or(Keep::FOREVER, |(until_ms, _)| *until_ms)
     }
 
     /// The latest expiry time of any keep that protects keys, or 0 if there is no such keep.
     pub(crate) fn last_end_ms(&self) -> u64 {
-        self.protecting.last_where(|_| true).map_or(0, |(end, _)| *end)
+        self.protection_expiries.last_where(|_| true).map_or(0, |(until_ms, _)| *until_ms)
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<Arc<KeepEntry>> {
@@ -328,29 +343,33 @@ impl KeepTable {
     }
 
     pub(crate) fn summaries(&self) -> Vec<KeepSummary> {
-        let mut all = Vec::new();
+        let mut summaries = Vec::new();
         self.by_name.for_each(&mut |entry| {
-            all.push(KeepSummary {
+            summaries.push(KeepSummary {
                 name: entry.name.clone(),
                 until_ms: entry.until_ms,
                 bytes: entry.bytes,
             });
         });
-        all
+        summaries
     }
 
     /// Finds the stem (key prefix) whose protection of `key` expires last, preferring the longest stem on a tie. `None` if no keep covers
     /// `key`.
     pub(crate) fn covering_stem(&self, secret: &[u8; 16], key: &str) -> Option<CoveringStem> {
         let stems = Keep::stems_of(key).map(|stem| hash_key(secret, stem));
-        let cover =
-            |stem| Some(CoveringStem { stem, until_ms: max_value_for(&self.stem_ends, stem)? });
+        let cover = |stem| {
+            Some(CoveringStem {
+                stem_hash: stem,
+                until_ms: max_value_for(&self.stem_expiries, stem)?,
+            })
+        };
         stems.filter_map(cover).max_by_key(|cover| cover.until_ms)
     }
 
-    /// Returns the largest size that any keep declares for the key prefix with hash `stem`, or `None` if no keep lists that prefix.
-    pub(crate) fn declared_size(&self, stem: u64) -> Option<u64> {
-        max_value_for(&self.stem_bytes, stem)
+    /// Returns the largest size that any keep declares for the key prefix with hash `stem_hash`, or `None` if no keep lists that prefix.
+    pub(crate) fn declared_size(&self, stem_hash: u64) -> Option<u64> {
+        max_value_for(&self.stem_bytes, stem_hash)
     }
 
     /// Returns the hashes of the stems (key prefixes) whose declared size may differ in `other`. The cost is proportional to the difference
@@ -380,9 +399,9 @@ fn sorted_values(
     values
 }
 
-fn max_value_for(values: &SharedSet<StemValue>, stem: u64) -> Option<u64> {
+fn max_value_for(values: &SharedSet<StemValue>, stem_hash: u64) -> Option<u64> {
     values
-        .last_where(|entry| entry.hash <= stem)
-        .filter(|entry| entry.hash == stem)
+        .last_where(|entry| entry.hash <= stem_hash)
+        .filter(|entry| entry.hash == stem_hash)
         .map(|entry| entry.value)
 }

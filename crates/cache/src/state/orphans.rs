@@ -27,24 +27,24 @@ pub(crate) struct OrphanSearch {
     pub(crate) records: Vec<(u64, Location)>,
     pub(crate) parts: Vec<(u64, Location)>,
     /// Hashes of the parts known to belong to an object, according to the records read so far.
-    pub(crate) claimed: HashSet<u64>,
+    pub(crate) owned_parts: HashSet<u64>,
 }
 
 /// The queue of body parts to delete because their object is gone. Holds at most one entry per removed object.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanQueue {
     state: Mutex<State>,
-    changed: Condvar,
+    state_changed: Condvar,
     /// Whether the post-crash search for orphaned body parts is unfinished.
-    searching: AtomicBool,
+    is_searching: AtomicBool,
     /// Number of uploads that may have parts in the index while the object itself is uncommitted.
-    claims: AtomicU64,
+    claim_count: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: VecDeque<Orphan>,
-    stop: bool,
+    queue: VecDeque<Orphan>,
+    is_stopped: bool,
 }
 
 /// The cleanup queue length above which bulk removals pause, so that the cleanup can catch up.
@@ -52,8 +52,8 @@ const MAX_BACKLOG: usize = 10_000;
 
 impl OrphanQueue {
     pub(crate) fn push(&self, orphan: Orphan) {
-        self.state.lock().waiting.push_back(orphan);
-        self.changed.notify_all();
+        self.state.lock().queue.push_back(orphan);
+        self.state_changed.notify_all();
     }
 
     /// Starts the post-crash search for orphaned body parts.
@@ -61,52 +61,52 @@ impl OrphanQueue {
         // Sort by descending file position, because the search takes records from the end. It then reads them in file order, which benefits
         // from read-ahead.
         search.records.sort_unstable_by_key(|(_, location)| Reverse(location.unit()));
-        self.searching.store(true, Ordering::Release);
+        self.is_searching.store(true, Ordering::Release);
         self.push(Orphan::Search(search));
     }
 
     /// Counts the running uploads whose body parts may already be in the index. Call it with `true` to add an upload, and with `false` once
     /// that upload is committed or aborted.
-    pub(crate) fn count_claim(&self, begins: bool) {
-        if begins {
-            self.claims.fetch_add(1, Ordering::AcqRel);
+    pub(crate) fn count_claim(&self, is_added: bool) {
+        if is_added {
+            self.claim_count.fetch_add(1, Ordering::AcqRel);
         } else {
-            self.claims.fetch_sub(1, Ordering::AcqRel);
+            self.claim_count.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
     /// Whether orphaned body parts may remain, so that the next startup must search for them even after a clean shutdown.
     pub(crate) fn may_have_orphans(&self) -> bool {
         // Check `claims` before the queue. An aborted upload queues its orphan before it decrements `claims`, so this order cannot miss it.
-        self.claims.load(Ordering::Acquire) > 0
-            || self.searching.load(Ordering::Acquire)
+        self.claim_count.load(Ordering::Acquire) > 0
+            || self.is_searching.load(Ordering::Acquire)
             || self.has_waiting()
     }
 
     pub(crate) fn has_waiting(&self) -> bool {
-        !self.state.lock().waiting.is_empty()
+        !self.state.lock().queue.is_empty()
     }
 
     /// Ends the post-crash search for orphaned parts. If `is_done` is false, the next startup repeats the search.
     pub(crate) fn end_search(&self, is_done: bool) {
-        self.searching.store(!is_done, Ordering::Release);
+        self.is_searching.store(!is_done, Ordering::Release);
     }
 
     /// Takes all queued orphans.
     pub(crate) fn take_all(&self) -> VecDeque<Orphan> {
-        std::mem::take(&mut self.state.lock().waiting)
+        std::mem::take(&mut self.state.lock().queue)
     }
 
     pub(crate) fn stop(&self) {
-        self.state.lock().stop = true;
-        self.changed.notify_all();
+        self.state.lock().is_stopped = true;
+        self.state_changed.notify_all();
     }
 
     /// Blocks while more than `MAX_BACKLOG` cleanup tasks are queued, so that the cleanup can catch up. Returns early on shutdown.
     pub(crate) fn wait_while_backlogged(&self) {
         let mut state = self.state.lock();
-        while state.waiting.len() > MAX_BACKLOG && !state.stop {
-            self.changed.wait(&mut state);
+        while state.queue.len() > MAX_BACKLOG && !state.is_stopped {
+            self.state_changed.wait(&mut state);
         }
     }
 
@@ -114,16 +114,16 @@ impl OrphanQueue {
     pub(crate) fn next(&self) -> Option<Orphan> {
         let mut state = self.state.lock();
         loop {
-            if state.stop {
+            if state.is_stopped {
                 return None;
             }
-            if let Some(orphan) = state.waiting.pop_front() {
-                if state.waiting.len() == MAX_BACKLOG {
-                    self.changed.notify_all();
+            if let Some(orphan) = state.queue.pop_front() {
+                if state.queue.len() == MAX_BACKLOG {
+                    self.state_changed.notify_all();
                 }
                 return Some(orphan);
             }
-            self.changed.wait(&mut state);
+            self.state_changed.wait(&mut state);
         }
     }
 }

@@ -47,8 +47,8 @@ impl OverduePurges {
             PurgeTarget::Key { hash, only_at }
                 if is_present || self.keys.len() < MAX_ABSENT_KEYS =>
             {
-                let known = self.keys.entry(hash).or_insert(only_at);
-                *known = known.and(only_at);
+                let queued_location = self.keys.entry(hash).or_insert(only_at);
+                *queued_location = queued_location.and(only_at);
             }
             PurgeTarget::Key { .. } => {}
             PurgeTarget::Scope(scope) if self.scopes.contains(&scope) => {}
@@ -67,24 +67,26 @@ impl OverduePurges {
     pub(super) fn remove(&mut self, target: &PurgeTarget) {
         match target {
             PurgeTarget::Key { hash, only_at } => {
-                let is_covered = |known: &Option<Location>| match (known, only_at) {
+                let is_covered = |pending: &Option<Location>| match (pending, only_at) {
                     (_, None) => true,
-                    (known, Some(done)) => known.is_some_and(|known| known.is_same_extent(*done)),
+                    (pending, Some(removed_location)) => {
+                        pending.is_some_and(|pending| pending.is_same_extent(*removed_location))
+                    }
                 };
                 if self.keys.get(hash).is_some_and(is_covered) {
                     self.keys.remove(hash);
                 }
             }
-            PurgeTarget::Scope(scope) => self.scopes.retain(|known| known != scope),
+            PurgeTarget::Scope(scope) => self.scopes.retain(|pending| pending != scope),
         }
     }
 
-    /// Whether a pending removal applies to the object with key hash `hash` at location `at`. If `at` is `None`, any location matches.
-    pub(super) fn covers_key(&self, hash: u64, at: Option<Location>) -> bool {
-        let is_there = |only_at: &Option<Location>| {
-            only_at.zip(at).is_none_or(|(only_at, at)| only_at.is_same_extent(at))
+    /// Whether a pending removal applies to the object with key hash `hash` at location `location`. If `location` is `None`, any location matches.
+    pub(super) fn covers_key(&self, hash: u64, location: Option<Location>) -> bool {
+        let matches_location = |only_at: &Option<Location>| {
+            only_at.zip(location).is_none_or(|(only_at, location)| only_at.is_same_extent(location))
         };
-        self.keys.get(&hash).is_some_and(is_there)
+        self.keys.get(&hash).is_some_and(matches_location)
     }
 
     /// Whether an unconditional removal of this key hash is waiting to be retried.

@@ -8,30 +8,31 @@ use crate::format::units::BLOCK_BYTES;
 /// from the page cache, which readers must not mistake for memory pressure.
 #[derive(Debug, Default)]
 pub(crate) struct PackTail {
-    block: AtomicU64,
+    block_index: AtomicU64,
     /// A counter that rises before and after each write, so it is odd during one.
-    writes: AtomicU64,
+    write_counter: AtomicU64,
 }
 
 impl PackTail {
     /// Runs `write`, a disk write of small objects that ends at file offset `end`. Increments the write counter before and after the write.
     pub(crate) fn write<T>(&self, end: u64, write: impl FnOnce() -> T) -> T {
-        self.writes.fetch_add(1, Ordering::SeqCst);
-        let written = write();
-        self.block.store(end / BLOCK_BYTES, Ordering::SeqCst);
-        self.writes.fetch_add(1, Ordering::SeqCst);
-        written
+        self.write_counter.fetch_add(1, Ordering::SeqCst);
+        let result = write();
+        self.block_index.store(end / BLOCK_BYTES, Ordering::SeqCst);
+        self.write_counter.fetch_add(1, Ordering::SeqCst);
+        result
     }
 
     /// Small objects are appended by rewriting one disk block. If the file offset `end` is in that block, returns the current write
     /// counter. Pass the counter to [`Self::is_written_since`] to detect later rewrites of the block.
     pub(crate) fn mark(&self, end: u64) -> Option<NonZeroU64> {
-        let writes = self.writes.load(Ordering::SeqCst);
-        NonZeroU64::new(writes).filter(|_| self.block.load(Ordering::SeqCst) == end / BLOCK_BYTES)
+        let write_counter = self.write_counter.load(Ordering::SeqCst);
+        NonZeroU64::new(write_counter)
+            .filter(|_| self.block_index.load(Ordering::SeqCst) == end / BLOCK_BYTES)
     }
 
     /// Whether a write was in progress when [`Self::mark`] returned `mark`, or has started since.
     pub(crate) fn is_written_since(&self, mark: NonZeroU64) -> bool {
-        mark.get() % 2 == 1 || self.writes.load(Ordering::SeqCst) != mark.get()
+        mark.get() % 2 == 1 || self.write_counter.load(Ordering::SeqCst) != mark.get()
     }
 }

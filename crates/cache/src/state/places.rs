@@ -17,9 +17,9 @@ pub(crate) struct PartLocations {
     /// The location of each part, and the sequence number of its segment.
     pub(crate) parts: Box<[(Location, u64)]>,
     /// Whether each part was verified since the cache was opened. The part's cached header records this too, but may be evicted sooner.
-    pub(crate) verified: Box<[AtomicBool]>,
+    pub(crate) verified_flags: Box<[AtomicBool]>,
     /// The memory mapping, if any, that presents all parts of the body as one contiguous slice.
-    pub(crate) joined: Mutex<Weak<JoinedMapping>>,
+    pub(crate) joined_mapping: Mutex<Weak<JoinedMapping>>,
 }
 
 /// Bytes of memory that [`PartLocations`] take for a part.

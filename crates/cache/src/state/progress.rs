@@ -11,9 +11,9 @@ use crate::format::location::Location;
 #[derive(Debug, Default)]
 pub(crate) struct WriteProgress {
     state: Mutex<State>,
-    changed: Notify,
+    state_changed: Notify,
     /// The body's ID, once assigned.
-    pub(crate) body: OnceLock<u64>,
+    pub(crate) body_id: OnceLock<u64>,
 }
 
 /// A piece of a large body that is already in the cache file, while the rest is still being stored.
@@ -50,11 +50,11 @@ enum Step {
 }
 
 impl State {
-    fn step_at(&self, at: u64) -> Step {
-        let next = self.parts.partition_point(|(_, end)| *end <= at);
-        let start = next.checked_sub(1).map_or(0, |before| self.parts[before].1);
-        match (self.parts.get(next), self.outcome) {
-            (Some((part, end)), _) => Step::Part((*part, at - start, end - start)),
+    fn step_at(&self, offset: u64) -> Step {
+        let index = self.parts.partition_point(|(_, end)| *end <= offset);
+        let start = index.checked_sub(1).map_or(0, |previous| self.parts[previous].1);
+        match (self.parts.get(index), self.outcome) {
+            (Some((part, end)), _) => Step::Part((*part, offset - start, end - start)),
             (None, Some(outcome)) => Step::End(outcome),
             (None, None) => Step::Later,
         }
@@ -67,22 +67,22 @@ impl WriteProgress {
         let start = state.parts.last().map_or(0, |(_, end)| *end);
         state.parts.push((part, start + bytes));
         drop(state);
-        self.changed.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 
     pub(crate) fn finish(&self) {
         self.end(Outcome::Whole);
     }
 
-    /// Waits until body offset `at` is on disk. Returns the part that contains it, with the start and end of the remaining bytes in that
+    /// Waits until body offset `offset` is on disk. Returns the part that contains it, with the start and end of the remaining bytes in that
     /// part, or `None` at the end of the body.
     pub(crate) async fn part_at(
         &self,
-        at: u64,
+        offset: u64,
     ) -> Result<Option<(WrittenPart, u64, u64)>, CacheError> {
         loop {
-            let changed = self.changed.notified();
-            let step = self.state.lock().step_at(at);
+            let changed = self.state_changed.notified();
+            let step = self.state.lock().step_at(offset);
             match step {
                 Step::Part(part) => return Ok(Some(part)),
                 Step::End(Outcome::Whole) => return Ok(None),
@@ -99,7 +99,7 @@ impl WriteProgress {
 
     fn end(&self, outcome: Outcome) {
         self.state.lock().outcome.get_or_insert(outcome);
-        self.changed.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 }
 

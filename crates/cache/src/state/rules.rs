@@ -27,17 +27,17 @@ pub(crate) struct PurgeRules {
     /// The threshold for skipping the purge check. Each object remembers the generation (purge counter) at which it was last checked. It is
     /// checked again only if that value is below this threshold. The threshold normally equals `generation`. While failed purges await a
     /// retry, it is [`u64::MAX`], so that every object is checked. Written only while `overdue` is locked.
-    to_judge: AtomicU64,
-    changes: AtomicU64,
+    recheck_threshold: AtomicU64,
+    change_count: AtomicU64,
     overdue: RwLock<OverduePurges>,
-    live: RwLock<Vec<Arc<LiveRule>>>,
+    active: RwLock<Vec<Arc<LiveRule>>>,
     /// Maximum total encoded size of the purge rules, so that they fit in a checkpoint.
     max_bytes: usize,
     uploads: Mutex<Uploads>,
-    wake: Mutex<Wake>,
-    changed: Condvar,
+    sweeper_state: Mutex<Wake>,
+    sweeper_wakeup: Condvar,
     /// Notified when finished purge rules are removed, which makes room for new rules.
-    room: tokio::sync::Notify,
+    slot_freed: tokio::sync::Notify,
 }
 
 /// Uploads under way.
@@ -50,16 +50,16 @@ struct Uploads {
 /// Uploads of one key.
 #[derive(Debug, Default)]
 struct KeyUploads {
-    under_way: usize,
+    running_count: usize,
     /// How many times the key has been purged while it had running uploads. An upload fails to commit if this count has changed since it
     /// began.
-    purges: u64,
+    purge_count: u64,
 }
 
 #[derive(Debug, Default)]
 struct Wake {
-    stop: bool,
-    pending: bool,
+    is_stopped: bool,
+    has_work: bool,
 }
 
 /// A purge rule in force.
@@ -68,7 +68,7 @@ pub(crate) struct LiveRule {
     pub(crate) rule: PurgeRule,
     pub(crate) tally: Arc<PurgeTally>,
     /// Whether all objects that match the rule are removed, and no running upload can add another. Set only by [`PurgeRules::mark_swept`].
-    swept: AtomicBool,
+    is_swept: AtomicBool,
 }
 
 /// Counts the objects that the background scan removes for one prefix or tag purge.
@@ -76,15 +76,15 @@ pub(crate) struct LiveRule {
 pub(crate) struct PurgeTally {
     pub(crate) objects: AtomicU64,
     /// Turns true once all objects from before the purge are counted.
-    pub(crate) counted: watch::Sender<bool>,
+    pub(crate) is_counted: watch::Sender<bool>,
     /// Whether this is an automatic retry of a failed purge. Observers are not notified of a retry, because the purge was already reported
     /// as failed.
-    pub(crate) is_repeat: bool,
+    pub(crate) is_retry: bool,
 }
 
 impl LiveRule {
     fn new(rule: PurgeRule, tally: Arc<PurgeTally>) -> Arc<Self> {
-        Arc::new(Self { rule, tally, swept: AtomicBool::new(false) })
+        Arc::new(Self { rule, tally, is_swept: AtomicBool::new(false) })
     }
 }
 
@@ -96,10 +96,10 @@ pub(crate) struct UploadTicket {
     pub(crate) generation: u64,
     /// Whether the upload changes a stored object's tags. Such an upload fails if any purge rule is added while it runs. Otherwise the
     /// object could escape a purge that matches only its old tags.
-    pub(crate) retags: bool,
+    pub(crate) changes_tags: bool,
     hash: u64,
     /// The value of the key's purge counter when the upload began. A different value later means that the key was purged during the upload.
-    purges: u64,
+    purges_at_start: u64,
 }
 
 impl UploadTicket {
@@ -111,7 +111,10 @@ impl UploadTicket {
     /// Whether the key was purged since the upload began.
     pub(crate) fn is_purged(&self) -> bool {
         let uploads = self.rules.uploads.lock();
-        uploads.by_key.get(&self.hash).is_some_and(|key| key.purges != self.purges)
+        uploads
+            .by_key
+            .get(&self.hash)
+            .is_some_and(|key_uploads| key_uploads.purge_count != self.purges_at_start)
     }
 }
 
@@ -124,9 +127,9 @@ impl Drop for UploadTicket {
                 uploads.by_generation.remove(&self.generation);
             }
         }
-        if let Some(key) = uploads.by_key.get_mut(&self.hash) {
-            key.under_way -= 1;
-            if key.under_way == 0 {
+        if let Some(key_uploads) = uploads.by_key.get_mut(&self.hash) {
+            key_uploads.running_count -= 1;
+            if key_uploads.running_count == 0 {
                 uploads.by_key.remove(&self.hash);
             }
         }
@@ -137,26 +140,26 @@ impl PurgeRules {
     /// Creates the rule set from the purge counter (`generation`) and the rules recovered at startup.
     pub(crate) fn new(generation: u64, mut rules: Vec<PurgeRule>, max_bytes: usize) -> Arc<Self> {
         rules.sort_by_key(|rule| rule.generation);
-        let pending = !rules.is_empty();
+        let has_work = !rules.is_empty();
         Arc::new(Self {
             generation: AtomicU64::new(generation),
-            to_judge: AtomicU64::new(generation),
-            changes: AtomicU64::new(0),
+            recheck_threshold: AtomicU64::new(generation),
+            change_count: AtomicU64::new(0),
             overdue: RwLock::default(),
-            live: RwLock::new(
+            active: RwLock::new(
                 rules.into_iter().map(|rule| LiveRule::new(rule, Arc::default())).collect(),
             ),
             max_bytes,
             uploads: Mutex::default(),
-            wake: Mutex::new(Wake { stop: false, pending }),
-            changed: Condvar::new(),
-            room: tokio::sync::Notify::new(),
+            sweeper_state: Mutex::new(Wake { is_stopped: false, has_work }),
+            sweeper_wakeup: Condvar::new(),
+            slot_freed: tokio::sync::Notify::new(),
         })
     }
 
     /// Returns a counter that increases whenever a purge rule is added or the list of failed purges changes.
     pub(crate) fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Acquire)
+        self.change_count.load(Ordering::Acquire)
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -169,15 +172,21 @@ impl PurgeRules {
         let mut uploads = self.uploads.lock();
         let generation = self.generation();
         *uploads.by_generation.entry(generation).or_default() += 1;
-        let key = uploads.by_key.entry(hash).or_default();
-        key.under_way += 1;
-        UploadTicket { rules: self.clone(), generation, retags: false, hash, purges: key.purges }
+        let key_uploads = uploads.by_key.entry(hash).or_default();
+        key_uploads.running_count += 1;
+        UploadTicket {
+            rules: self.clone(),
+            generation,
+            changes_tags: false,
+            hash,
+            purges_at_start: key_uploads.purge_count,
+        }
     }
 
     /// Makes the current uploads of a key fail at their commit.
     pub(crate) fn purge_uploads(&self, hash: u64) {
-        if let Some(key) = self.uploads.lock().by_key.get_mut(&hash) {
-            key.purges += 1;
+        if let Some(key_uploads) = self.uploads.lock().by_key.get_mut(&hash) {
+            key_uploads.purge_count += 1;
         }
     }
 
@@ -198,7 +207,7 @@ impl PurgeRules {
     /// a removed object.
     #[inline]
     pub(crate) fn is_purged(&self, description: &Description) -> bool {
-        description.checked_generation() < self.to_judge.load(Ordering::Acquire)
+        description.checked_generation() < self.recheck_threshold.load(Ordering::Acquire)
             && self.matches_any_purge(description)
     }
 
@@ -212,16 +221,16 @@ impl PurgeRules {
                 return true;
             }
         }
-        let now = self.generation();
-        let purged = self.covering_rule(description).is_some();
-        if !purged {
-            description.set_checked_generation(now);
+        let generation = self.generation();
+        let is_purged = self.covering_rule(description).is_some();
+        if !is_purged {
+            description.set_checked_generation(generation);
         }
-        purged
+        is_purged
     }
 
     pub(crate) fn has_overdue(&self) -> bool {
-        self.to_judge.load(Ordering::Acquire) == u64::MAX
+        self.recheck_threshold.load(Ordering::Acquire) == u64::MAX
     }
 
     /// Whether an unconditional removal of this key hash is waiting to be retried.
@@ -230,9 +239,9 @@ impl PurgeRules {
         self.has_overdue() && self.overdue.read().covers_anywhere(hash)
     }
 
-    /// Whether a removal that is waiting to be retried applies to the object with key hash `hash` at location `at`.
-    pub(crate) fn is_removal_overdue_at(&self, hash: u64, at: Location) -> bool {
-        self.has_overdue() && self.overdue.read().covers_key(hash, Some(at))
+    /// Whether a removal that is waiting to be retried applies to the object with key hash `hash` at location `location`.
+    pub(crate) fn is_removal_overdue_at(&self, hash: u64, location: Location) -> bool {
+        self.has_overdue() && self.overdue.read().covers_key(hash, Some(location))
     }
 
     /// Whether a removal or purge that is waiting to be retried would match a new object with this key and these tags.
@@ -268,80 +277,85 @@ impl PurgeRules {
     fn change_overdue(&self, change: impl FnOnce(&mut OverduePurges)) {
         let mut overdue = self.overdue.write();
         change(&mut overdue);
-        let to_judge = if overdue.len() > 0 { u64::MAX } else { self.generation() };
-        self.to_judge.store(to_judge, Ordering::Release);
-        self.changes.fetch_add(1, Ordering::Release);
+        let recheck_threshold = if overdue.len() > 0 { u64::MAX } else { self.generation() };
+        self.recheck_threshold.store(recheck_threshold, Ordering::Release);
+        self.change_count.fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn covering_rule(&self, description: &Description) -> Option<Arc<LiveRule>> {
-        let covers = |live: &&Arc<LiveRule>| {
-            live.rule.covers(
+        let covers = |active: &&Arc<LiveRule>| {
+            active.rule.covers(
                 description.generation,
                 &description.meta.key,
                 description.meta.tags.iter(),
             )
         };
-        let live = self.live.read();
+        let active = self.active.read();
         // Skip the rules that this object was already checked against. The rules are sorted by generation.
-        let judged =
-            live.partition_point(|live| live.rule.generation <= description.checked_generation());
-        live[judged..].iter().find(covers).cloned()
+        let first_unchecked = active
+            .partition_point(|active| active.rule.generation <= description.checked_generation());
+        active[first_unchecked..].iter().find(covers).cloned()
     }
 
-    /// Whether `rule` fits within the limits on rule count and size. `pending` holds the encoded sizes of accepted rules that are not
+    /// Whether `rule` fits within the limits on rule count and size. `pending_sizes` holds the encoded sizes of accepted rules that are not
     /// applied yet.
-    pub(crate) fn fits(&self, rule: &PurgeRule, pending: &[usize]) -> bool {
-        let live = self.live.read();
-        let used: usize =
-            live.iter().map(|live| live.rule.encoded_len()).chain(pending.iter().copied()).sum();
-        live.len() + pending.len() < MAX_RULES && used + rule.encoded_len() <= self.max_bytes
+    pub(crate) fn fits(&self, rule: &PurgeRule, pending_sizes: &[usize]) -> bool {
+        let active = self.active.read();
+        let used_bytes: usize = active
+            .iter()
+            .map(|active| active.rule.encoded_len())
+            .chain(pending_sizes.iter().copied())
+            .sum();
+        active.len() + pending_sizes.len() < MAX_RULES
+            && used_bytes + rule.encoded_len() <= self.max_bytes
     }
 
     /// Activates a purge rule that is already on disk, and wakes the thread that removes the matching objects.
     pub(crate) fn apply(&self, rule: PurgeRule, tally: Arc<PurgeTally>) {
         let generation = rule.generation;
-        self.live.write().push(LiveRule::new(rule, tally));
+        self.active.write().push(LiveRule::new(rule, tally));
         // Publish the generation after the rule, so that a reader that sees the new generation also sees the rule.
         self.change_overdue(|_| self.generation.store(generation, Ordering::Release));
-        self.wake.lock().pending = true;
-        self.changed.notify_all();
+        self.sweeper_state.lock().has_work = true;
+        self.sweeper_wakeup.notify_all();
     }
 
     /// Returns the current generation (purge counter) and the active purge rules, for writing to a checkpoint.
     pub(crate) fn snapshot(&self) -> (u64, Vec<PurgeRule>) {
-        let live = self.live.read();
-        (self.generation(), live.iter().map(|live| live.rule.clone()).collect())
+        let active = self.active.read();
+        (self.generation(), active.iter().map(|active| active.rule.clone()).collect())
     }
 
     /// Returns the generations (IDs) of the rules whose objects are all removed. These rules can be dropped once a checkpoint started after
     /// this call is durable.
     pub(crate) fn swept_generations(&self) -> Vec<u64> {
-        let live = self.live.read();
-        live.iter()
-            .filter(|live| live.swept.load(Ordering::Acquire))
-            .map(|live| live.rule.generation)
+        let active = self.active.read();
+        active
+            .iter()
+            .filter(|active| active.is_swept.load(Ordering::Acquire))
+            .map(|active| active.rule.generation)
             .collect()
     }
 
     /// Returns a future that completes when finished purge rules are removed, which may make room for a new rule.
     pub(crate) fn slot_freed(&self) -> Notified<'_> {
-        self.room.notified()
+        self.slot_freed.notified()
     }
 
     pub(crate) fn remove_rules(&self, generations: &[u64]) {
         if !generations.is_empty() {
-            self.live
+            self.active
                 .write()
-                .retain(|live| generations.binary_search(&live.rule.generation).is_err());
-            self.room.notify_waiters();
+                .retain(|live_rule| generations.binary_search(&live_rule.rule.generation).is_err());
+            self.slot_freed.notify_waiters();
         }
     }
 
     /// Whether the rule table is more than a quarter full, so that a full scan and a checkpoint should retire rules now.
     pub(crate) fn is_filling_up(&self) -> bool {
-        let live = self.live.read();
-        let bytes: usize = live.iter().map(|live| live.rule.encoded_len()).sum();
-        live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 4
+        let active = self.active.read();
+        let bytes: usize = active.iter().map(|active| active.rule.encoded_len()).sum();
+        active.len() > MAX_RULES / 4 || bytes > self.max_bytes / 4
     }
 
     /// Returns the unfinished purge rules that one full scan of the cache can finish. These are the rules that are older than all running
@@ -349,44 +363,44 @@ impl PurgeRules {
     pub(crate) fn sweepable_rules(&self) -> Vec<Arc<LiveRule>> {
         // Read the rules before the uploads. Any upload that this misses began after all of these rules, so they do not apply to it.
         let mut rules = self.unswept_rules();
-        let oldest = self.oldest_upload();
-        rules.retain(|live| live.rule.generation <= oldest);
+        let oldest_upload = self.oldest_upload();
+        rules.retain(|live_rule| live_rule.rule.generation <= oldest_upload);
         rules
     }
 
     /// Marks the purge rules as finished. The caller must have obtained them from [`Self::sweepable_rules`], and then removed all matching
     /// objects in a full scan.
     pub(crate) fn mark_swept(rules: &[Arc<LiveRule>]) {
-        for live in rules {
-            live.swept.store(true, Ordering::Release);
+        for live_rule in rules {
+            live_rule.is_swept.store(true, Ordering::Release);
         }
     }
 
     pub(crate) fn unswept_rules(&self) -> Vec<Arc<LiveRule>> {
-        let live = self.live.read();
-        live.iter().filter(|live| !live.swept.load(Ordering::Acquire)).cloned().collect()
+        let active = self.active.read();
+        active.iter().filter(|active| !active.is_swept.load(Ordering::Acquire)).cloned().collect()
     }
 
     pub(crate) fn stop(&self) {
-        self.wake.lock().stop = true;
-        self.changed.notify_all();
+        self.sweeper_state.lock().is_stopped = true;
+        self.sweeper_wakeup.notify_all();
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        self.wake.lock().stop
+        self.sweeper_state.lock().is_stopped
     }
 
     /// Waits for a new purge rule, or for at most [`RECHECK_INTERVAL`] while older rules are unfinished. Returns `false` on shutdown.
     pub(crate) fn wait(&self) -> bool {
-        let mut wake = self.wake.lock();
-        while !wake.pending && !wake.stop {
+        let mut state = self.sweeper_state.lock();
+        while !state.has_work && !state.is_stopped {
             if self.unswept_rules().is_empty() {
-                self.changed.wait(&mut wake);
-            } else if self.changed.wait_for(&mut wake, RECHECK_INTERVAL).timed_out() {
+                self.sweeper_wakeup.wait(&mut state);
+            } else if self.sweeper_wakeup.wait_for(&mut state, RECHECK_INTERVAL).timed_out() {
                 break;
             }
         }
-        wake.pending = false;
-        !wake.stop
+        state.has_work = false;
+        !state.is_stopped
     }
 }

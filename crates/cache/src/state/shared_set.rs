@@ -40,12 +40,12 @@ impl<T: Ord + Clone> SharedSet<T> {
         self.0.items.first()
     }
 
-    /// Returns the last item for which `is_early` is true. As with [`slice::partition_point`], all such items must precede the others.
-    pub(crate) fn last_where(&self, is_early: impl Fn(&T) -> bool) -> Option<&T> {
-        let at = self.0.items.partition_point(&is_early).checked_sub(1)?;
-        match self.0.children.get(at) {
-            Some(child) => child.last_where(is_early),
-            None => self.0.items.get(at),
+    /// Returns the last item for which `predicate` is true. As with [`slice::partition_point`], all such items must precede the others.
+    pub(crate) fn last_where(&self, predicate: impl Fn(&T) -> bool) -> Option<&T> {
+        let index = self.0.items.partition_point(&predicate).checked_sub(1)?;
+        match self.0.children.get(index) {
+            Some(child) => child.last_where(predicate),
+            None => self.0.items.get(index),
         }
     }
 
@@ -69,24 +69,24 @@ impl<T: Ord + Clone> SharedSet<T> {
 
     /// Inserts `item`, which must not be in the set yet.
     pub(crate) fn insert(&mut self, item: T) {
-        if let Some(upper) = self.insert_and_split(item) {
-            *self = Self::branch(vec![std::mem::take(self), upper]);
+        if let Some(upper_half) = self.insert_and_split(item) {
+            *self = Self::branch(vec![std::mem::take(self), upper_half]);
         }
     }
 
     pub(crate) fn remove(&mut self, item: &T) {
-        let at = self.position(item);
+        let index = self.position(item);
         let Node { items, children } = Arc::make_mut(&mut self.0);
-        if let Some(child) = children.get_mut(at) {
+        if let Some(child) = children.get_mut(index) {
             child.remove(item);
             if let Some(first) = child.first() {
-                items[at].clone_from(first);
+                items[index].clone_from(first);
                 return;
             }
-            children.remove(at);
+            children.remove(index);
         }
-        if items.get(at) == Some(item) {
-            items.remove(at);
+        if items.get(index) == Some(item) {
+            items.remove(index);
             if items.len() < items.capacity() / 2 {
                 items.shrink_to_fit();
             }
@@ -100,32 +100,35 @@ impl<T: Ord + Clone> SharedSet<T> {
 
     /// Inserts `item` into this subtree. If the node overflows, splits it and returns the upper half.
     fn insert_and_split(&mut self, item: T) -> Option<Self> {
-        let at = self.position(&item);
+        let index = self.position(&item);
         let Node { items, children } = Arc::make_mut(&mut self.0);
-        if let Some(child) = children.get_mut(at) {
-            let upper = child.insert_and_split(item);
-            items[at].clone_from(child.first()?);
-            let upper = upper?;
-            items.insert(at + 1, upper.first()?.clone());
-            children.insert(at + 1, upper);
+        if let Some(child) = children.get_mut(index) {
+            let upper_half = child.insert_and_split(item);
+            items[index].clone_from(child.first()?);
+            let upper_half = upper_half?;
+            items.insert(index + 1, upper_half.first()?.clone());
+            children.insert(index + 1, upper_half);
         } else {
             if items.len() == items.capacity() {
                 // Grow in small steps, because the default doubling would waste a third of the memory.
                 items.reserve_exact(MAX_ITEMS / 8);
             }
-            items.insert(items.partition_point(|present| *present < item), item);
+            items.insert(items.partition_point(|existing| *existing < item), item);
         }
         (items.len() > MAX_ITEMS).then(|| {
-            let upper = items.split_off(items.len() / 2);
+            let upper_half = items.split_off(items.len() / 2);
             items.shrink_to_fit();
-            Self(Arc::new(Node { items: upper, children: children.split_off(children.len() / 2) }))
+            Self(Arc::new(Node {
+                items: upper_half,
+                children: children.split_off(children.len() / 2),
+            }))
         })
     }
 
     /// Returns the index of this node's last item that is `<= item`, or 0 if there is none. In an inner node, this selects the child to
     /// search.
     fn position(&self, item: &T) -> usize {
-        self.0.items.partition_point(|present| present <= item).saturating_sub(1)
+        self.0.items.partition_point(|existing| existing <= item).saturating_sub(1)
     }
 
     fn has_node(&self, node: &Self) -> bool {

@@ -19,8 +19,8 @@ impl TickCount {
     }
 
     fn count_at(&self, tick_ms: u64) -> u64 {
-        let both = self.0.load(Ordering::Relaxed);
-        if tick_ms != 0 && both >> 8 == tick_ms { both & MAX_COUNT } else { 0 }
+        let tick_and_count = self.0.load(Ordering::Relaxed);
+        if tick_ms != 0 && tick_and_count >> 8 == tick_ms { tick_and_count & MAX_COUNT } else { 0 }
     }
 
     fn add_at(&self, tick_ms: u64) -> u64 {

@@ -110,15 +110,15 @@ impl IndexTable {
     /// Looks up the disk location stored for the key hash `hash`. Takes no lock.
     pub(crate) fn find(&self, hash: u64) -> Option<Location> {
         loop {
-            let vacated = self.vacated.load(Ordering::Acquire);
-            if vacated % 2 == 1 {
+            let sequence = self.vacated.load(Ordering::Acquire);
+            if sequence % 2 == 1 {
                 std::thread::yield_now();
                 continue;
             }
             let found = self.locate(hash).map(|(_, location)| location);
             // Retry if a slot was cleared during the lookup. The loads above have acquire ordering, so this check cannot be reordered
             // before them.
-            if self.vacated.load(Ordering::Acquire) == vacated {
+            if self.vacated.load(Ordering::Acquire) == sequence {
                 return found;
             }
         }
@@ -133,10 +133,10 @@ impl IndexTable {
         let mut search = self.writing.lock();
         if let Some((slot, _)) = self.locate(hash) {
             // Swap the location atomically, so that readers never find the key missing.
-            let was = self.location(slot).swap(location.get(), Ordering::AcqRel);
-            let was = Location::from_raw(was);
-            self.update_counters(was, Some(location));
-            return Ok(was);
+            let previous = self.location(slot).swap(location.get(), Ordering::AcqRel);
+            let previous = Location::from_raw(previous);
+            self.update_counters(previous, Some(location));
+            return Ok(previous);
         }
         let slot = self.make_slot_for(hash, &mut search).ok_or(IndexFull)?;
         self.fill(slot, hash, location);
@@ -151,12 +151,12 @@ impl IndexTable {
 
     /// Removes the entry for `hash` if it still points to `location`. Returns whether the entry was removed.
     pub(crate) fn remove_if(&self, hash: u64, location: Location) -> bool {
-        self.remove_where(hash, |now| now.is_same_extent(location)).is_some()
+        self.remove_where(hash, |current| current.is_same_extent(location)).is_some()
     }
 
-    fn remove_where(&self, hash: u64, wanted: impl Fn(Location) -> bool) -> Option<Location> {
-        let _writing = self.writing.lock();
-        let (slot, _) = self.locate(hash).filter(|(_, location)| wanted(*location))?;
+    fn remove_where(&self, hash: u64, predicate: impl Fn(Location) -> bool) -> Option<Location> {
+        let _guard = self.writing.lock();
+        let (slot, _) = self.locate(hash).filter(|(_, location)| predicate(*location))?;
         let removed = self.vacate(slot);
         self.update_counters(removed, None);
         removed
@@ -164,17 +164,19 @@ impl IndexTable {
 
     /// Increments an entry's use counter, saturating at 3.
     pub(crate) fn touch(&self, hash: u64, location: Location) {
-        self.update_use_count(hash, location, |freq| (freq < 3).then_some(freq + 1));
+        self.update_use_count(hash, location, |use_count| (use_count < 3).then_some(use_count + 1));
     }
 
     /// Decrements an entry's use counter, saturating at 0.
     pub(crate) fn decrement_use_count(&self, hash: u64, location: Location) {
-        self.update_use_count(hash, location, |freq| freq.checked_sub(1));
+        self.update_use_count(hash, location, |use_count| use_count.checked_sub(1));
     }
 
-    /// Sets an entry's use counter to `marks`.
-    pub(crate) fn set_use_count(&self, hash: u64, location: Location, marks: u64) {
-        self.update_use_count(hash, location, |freq| (freq != marks).then_some(marks));
+    /// Sets an entry's use counter to `new_count`.
+    pub(crate) fn set_use_count(&self, hash: u64, location: Location, new_count: u64) {
+        self.update_use_count(hash, location, |use_count| {
+            (use_count != new_count).then_some(new_count)
+        });
     }
 
     /// Returns whether any entry's use counter has changed since the last call.
@@ -217,25 +219,26 @@ impl IndexTable {
         shape::shard_of(hash)
     }
 
-    /// Appends a consistent snapshot of the entries in `shard` to `into`, in no particular order.
-    pub(crate) fn copy_shard(&self, shard: u32, into: &mut Vec<(u64, Location)>) {
-        let _writing = self.writing.lock();
-        for part in self.shape().parts_of(shard) {
-            for bucket in part.buckets() {
+    /// Appends a consistent snapshot of the entries in `shard` to `output`, in no particular order.
+    pub(crate) fn copy_shard(&self, shard: u32, output: &mut Vec<(u64, Location)>) {
+        let _guard = self.writing.lock();
+        for section in self.shape().parts_of(shard) {
+            for bucket in section.buckets() {
                 let entries = slots_of(bucket).filter_map(|slot| self.read(slot));
-                into.extend(entries.filter(|(hash, _)| part.holds(*hash, bucket)));
+                output.extend(entries.filter(|(hash, _)| section.holds(*hash, bucket)));
             }
         }
     }
 
     fn update_use_count(&self, hash: u64, location: Location, change: impl Fn(u64) -> Option<u64>) {
-        let Some((slot, now)) = self.locate(hash) else { return };
-        if let Some(freq) = change(now.freq()).filter(|_| now.is_same_extent(location)) {
+        let Some((slot, current)) = self.locate(hash) else { return };
+        if let Some(use_count) = change(current.freq()).filter(|_| current.is_same_extent(location))
+        {
             // Do not retry if a concurrent change or move wins the race, because losing one use-counter update does little harm.
-            let marked = now.with_freq(freq).get();
-            let _lost = self.location(slot).compare_exchange(
-                now.get(),
-                marked,
+            let new_word = current.with_freq(use_count).get();
+            let _result = self.location(slot).compare_exchange(
+                current.get(),
+                new_word,
                 Ordering::AcqRel,
                 Ordering::Relaxed,
             );
@@ -246,16 +249,16 @@ impl IndexTable {
         }
     }
 
-    fn update_counters(&self, was: Option<Location>, now: Option<Location>) {
+    fn update_counters(&self, old: Option<Location>, new: Option<Location>) {
         // A separate load and store is safe, because the caller holds the write lock.
-        let change = |counter: &AtomicU64, was: bool, now: bool| {
+        let adjust = |counter: &AtomicU64, old: bool, new: bool| {
             let count = counter.load(Ordering::Relaxed);
-            counter.store(count + u64::from(now) - u64::from(was), Ordering::Relaxed);
+            counter.store(count + u64::from(new) - u64::from(old), Ordering::Relaxed);
         };
-        change(&self.len, was.is_some(), now.is_some());
+        adjust(&self.len, old.is_some(), new.is_some());
         let is_client =
             |location: Option<Location>| location.is_some_and(|location| !location.is_internal());
-        change(&self.client_objects, is_client(was), is_client(now));
+        adjust(&self.client_objects, is_client(old), is_client(new));
         self.changes.fetch_add(1, Ordering::Release);
     }
 
@@ -268,16 +271,16 @@ impl IndexTable {
     fn locate(&self, hash: u64) -> Option<(Slot, Location)> {
         let buckets = self.shape().buckets_of(hash);
         // Prefetch the second bucket, so that both buckets' cache lines load in parallel.
-        let _early = self.bucket(buckets[1])[0].load(Ordering::Relaxed);
+        let _prefetch = self.bucket(buckets[1])[0].load(Ordering::Relaxed);
         buckets.into_iter().find_map(|bucket| {
             let (hashes, locations) = self.bucket(bucket).split_at(SLOTS_PER_BUCKET);
-            hashes.iter().zip(locations).zip(0..).find_map(|((found, location), slot)| {
-                if found.load(Ordering::Acquire) != hash {
+            hashes.iter().zip(locations).zip(0..).find_map(|((slot_hash, location), slot)| {
+                if slot_hash.load(Ordering::Acquire) != hash {
                     return None;
                 }
                 let location = Location::from_raw(location.load(Ordering::Acquire))?;
-                let still = found.load(Ordering::Acquire) == hash;
-                still.then_some((Slot { bucket, slot }, location))
+                let is_unchanged = slot_hash.load(Ordering::Acquire) == hash;
+                is_unchanged.then_some((Slot { bucket, slot }, location))
             })
         })
     }
@@ -310,18 +313,18 @@ impl IndexTable {
         self.count_vacated(1);
     }
 
-    fn count_vacated(&self, by: u64) {
+    fn count_vacated(&self, increment: u64) {
         // A separate load and store is safe, because the caller holds the write lock.
-        let vacated = self.vacated.load(Ordering::Relaxed);
-        self.vacated.store(vacated.wrapping_add(by), Ordering::Release);
+        let sequence = self.vacated.load(Ordering::Relaxed);
+        self.vacated.store(sequence.wrapping_add(increment), Ordering::Release);
     }
 
-    fn hash(&self, at: Slot) -> &AtomicU64 {
-        &self.bucket(at.bucket)[at.slot]
+    fn hash(&self, position: Slot) -> &AtomicU64 {
+        &self.bucket(position.bucket)[position.slot]
     }
 
-    fn location(&self, at: Slot) -> &AtomicU64 {
-        &self.bucket(at.bucket)[SLOTS_PER_BUCKET + at.slot]
+    fn location(&self, position: Slot) -> &AtomicU64 {
+        &self.bucket(position.bucket)[SLOTS_PER_BUCKET + position.slot]
     }
 
     fn bucket(&self, bucket: u64) -> &[AtomicU64; BUCKET_WORDS] {

@@ -8,9 +8,9 @@ fn location_at(unit: u64) -> Location {
     Location::new(unit, 9, 100)
 }
 
-/// Builds the `n`th test hash whose candidate buckets are `first` and `first + ahead`.
-fn hash(first: u64, ahead: u64, n: u64) -> u64 {
-    first << 62 | (ahead - 1) << 30 | n
+/// Builds the `n`th test hash whose candidate buckets are `first_bucket` and `first + ahead`.
+fn hash(first_bucket: u64, distance: u64, n: u64) -> u64 {
+    first_bucket << 62 | (distance - 1) << 30 | n
 }
 
 /// Creates a four-bucket table that can grow to five, and inserts each hash with a distinct location.
@@ -40,19 +40,19 @@ fn run_concurrently<T: 'static>(
 #[test]
 fn a_move_hides_nothing() {
     loom::model(|| {
-        let moving = hash(0, 3, 0);
-        let others = (1..4).map(|n| hash(0, 1, n)).chain((0..4).map(|n| hash(1, 3, n)));
-        let table = table([moving].into_iter().chain(others));
-        let new = hash(0, 1, 9);
-        let found = run_concurrently(
+        let moving_hash = hash(0, 3, 0);
+        let other_hashes = (1..4).map(|n| hash(0, 1, n)).chain((0..4).map(|n| hash(1, 3, n)));
+        let table = table([moving_hash].into_iter().chain(other_hashes));
+        let new_hash = hash(0, 1, 9);
+        let locations = run_concurrently(
             &table,
-            move |table| (table.find(moving), table.find(new)),
-            |table| assert_eq!(table.insert(new, location_at(90)), Ok(None)),
+            move |table| (table.find(moving_hash), table.find(new_hash)),
+            |table| assert_eq!(table.insert(new_hash, location_at(90)), Ok(None)),
         );
-        assert_eq!(found.0, Some(location_at(1)));
-        assert!(found.1.is_none() || found.1 == Some(location_at(90)), "{found:?}");
-        let bucket = table.locate(moving).map(|(slot, _)| slot.bucket);
-        assert_eq!((bucket, table.find(new)), (Some(3), Some(location_at(90))));
+        assert_eq!(locations.0, Some(location_at(1)));
+        assert!(locations.1.is_none() || locations.1 == Some(location_at(90)), "{locations:?}");
+        let bucket = table.locate(moving_hash).map(|(slot, _)| slot.bucket);
+        assert_eq!((bucket, table.find(new_hash)), (Some(3), Some(location_at(90))));
     });
 }
 
@@ -61,16 +61,16 @@ fn a_move_hides_nothing() {
 fn a_growth_hides_nothing() {
     loom::model(|| {
         // This hash maps to the last bucket at every table size, so growing the table moves it.
-        let moving = u64::MAX << 32;
-        let staying = hash(1, 1, 0);
-        let table = table([moving, staying]);
-        let found = run_concurrently(
+        let moving_hash = u64::MAX << 32;
+        let staying_hash = hash(1, 1, 0);
+        let table = table([moving_hash, staying_hash]);
+        let locations = run_concurrently(
             &table,
-            move |table| (table.find(moving), table.find(staying)),
+            move |table| (table.find(moving_hash), table.find(staying_hash)),
             |table| assert!(table.grow(9, &mut table.writing.lock())),
         );
-        assert_eq!(found, (Some(location_at(1)), Some(location_at(2))));
-        assert_eq!(table.locate(moving).map(|(slot, _)| slot.bucket), Some(4));
+        assert_eq!(locations, (Some(location_at(1)), Some(location_at(2))));
+        assert_eq!(table.locate(moving_hash).map(|(slot, _)| slot.bucket), Some(4));
     });
 }
 
@@ -79,12 +79,15 @@ fn a_growth_hides_nothing() {
 fn an_overwrite_has_no_gap() {
     loom::model(|| {
         let table = table([1]);
-        let found = run_concurrently(
+        let location = run_concurrently(
             &table,
             |table| table.find(1),
             |table| assert_eq!(table.insert(1, location_at(50)), Ok(Some(location_at(1)))),
         );
-        assert!(found == Some(location_at(1)) || found == Some(location_at(50)), "{found:?}");
+        assert!(
+            location == Some(location_at(1)) || location == Some(location_at(50)),
+            "{location:?}"
+        );
     });
 }
 
@@ -93,7 +96,7 @@ fn an_overwrite_has_no_gap() {
 fn a_removal_leaves_no_place_to_another_key() {
     loom::model(|| {
         let table = table([1]);
-        let found = run_concurrently(
+        let locations = run_concurrently(
             &table,
             |table| (table.find(2), table.find(1)),
             |table| {
@@ -101,8 +104,8 @@ fn a_removal_leaves_no_place_to_another_key() {
                 assert_eq!(table.insert(2, location_at(20)), Ok(None));
             },
         );
-        assert!([None, Some(location_at(20))].contains(&found.0), "{found:?}");
-        assert!([None, Some(location_at(1))].contains(&found.1), "{found:?}");
+        assert!([None, Some(location_at(20))].contains(&locations.0), "{locations:?}");
+        assert!([None, Some(location_at(1))].contains(&locations.1), "{locations:?}");
     });
 }
 
@@ -110,14 +113,14 @@ fn a_removal_leaves_no_place_to_another_key() {
 #[test]
 fn a_mark_of_use_brings_nothing_back() {
     loom::model(|| {
-        let moving = u64::MAX << 32;
-        let table = table([1, 2, moving]);
+        let moving_hash = u64::MAX << 32;
+        let table = table([1, 2, moving_hash]);
         run_concurrently(
             &table,
             move |table| {
                 table.touch(1, location_at(1));
                 table.touch(2, location_at(2));
-                table.touch(moving, location_at(3));
+                table.touch(moving_hash, location_at(3));
             },
             |table| {
                 assert!(table.insert(1, location_at(50)).is_ok());
@@ -126,6 +129,8 @@ fn a_mark_of_use_brings_nothing_back() {
             },
         );
         assert_eq!((table.find(1), table.find(2), table.len()), (Some(location_at(50)), None, 2));
-        assert!(table.find(moving).is_some_and(|found| found.is_same_extent(location_at(3))));
+        assert!(
+            table.find(moving_hash).is_some_and(|location| location.is_same_extent(location_at(3)))
+        );
     });
 }

@@ -18,10 +18,11 @@ const MIGRATIONS_PER_INSERT: usize = 8;
 impl IndexTable {
     /// Presizes an empty table for `entries` entries, up to its memory limit. This is faster than growing it while it fills.
     pub(crate) fn reserve(&self, entries: u64) {
-        let _search = self.writing.lock();
+        let _guard = self.writing.lock();
         let mut shape = self.shape();
-        let (part, whole) = GROW_LOAD_FACTOR;
-        while shape.buckets() * SLOTS_PER_BUCKET as u64 * part < entries.saturating_mul(whole)
+        let (numerator, denominator) = GROW_LOAD_FACTOR;
+        while shape.buckets() * SLOTS_PER_BUCKET as u64 * numerator
+            < entries.saturating_mul(denominator)
             && shape.larger().buckets() <= self.max_buckets
         {
             shape = shape.larger();
@@ -38,9 +39,9 @@ impl IndexTable {
             return None;
         }
         loop {
-            let found = self.find_free_slot(self.shape().buckets_of(hash), None, search);
-            if found.is_some() || !self.grow_at_once(search) {
-                return found;
+            let free_slot = self.find_free_slot(self.shape().buckets_of(hash), None, search);
+            if free_slot.is_some() || !self.grow_at_once(search) {
+                return free_slot;
             }
         }
     }
@@ -48,11 +49,13 @@ impl IndexTable {
     /// Advances the incremental resize if one is running or due. Returns `false` if the table is full.
     fn grow_incrementally(&self, search: &mut SlotSearch) -> bool {
         let shape = self.shape();
-        let slots = shape.buckets() * SLOTS_PER_BUCKET as u64;
-        let above = |(part, whole): (u64, u64)| self.len() * whole >= slots * part;
-        if shape.is_growing() || above(GROW_LOAD_FACTOR) {
+        let slot_count = shape.buckets() * SLOTS_PER_BUCKET as u64;
+        let reaches_load = |(numerator, denominator): (u64, u64)| {
+            self.len() * denominator >= slot_count * numerator
+        };
+        if shape.is_growing() || reaches_load(GROW_LOAD_FACTOR) {
             // A table that cannot grow accepts entries up to `MAX_LOAD_FACTOR`.
-            return self.grow(MIGRATIONS_PER_INSERT, search) || !above(MAX_LOAD_FACTOR);
+            return self.grow(MIGRATIONS_PER_INSERT, search) || !reaches_load(MAX_LOAD_FACTOR);
         }
         true
     }
@@ -67,10 +70,10 @@ impl IndexTable {
     pub(super) fn grow(&self, steps: usize, search: &mut SlotSearch) -> bool {
         for _ in 0..steps {
             let step = self.shape().next_step();
-            if step.after.buckets() > self.max_buckets || !self.migrate_bucket(step, search) {
+            if step.next_shape.buckets() > self.max_buckets || !self.migrate_bucket(step, search) {
                 return false;
             }
-            if !step.after.is_growing() {
+            if !step.next_shape.is_growing() {
                 break;
             }
         }
@@ -82,32 +85,34 @@ impl IndexTable {
     /// This is the fallback when one area of the table is too full for an incremental resize. That happens when entries are inserted in
     /// hash order, as they are when a checkpoint is loaded.
     fn rebuild(&self, search: &mut SlotSearch) -> bool {
-        let before = self.shape();
-        if before.larger().buckets() > self.max_buckets {
+        let old_shape = self.shape();
+        if old_shape.larger().buckets() > self.max_buckets {
             return false;
         }
-        let slots = (0..before.buckets()).flat_map(slots_of);
+        let slots = (0..old_shape.buckets()).flat_map(slots_of);
         let entries: Vec<(Slot, (u64, Location))> =
             slots.filter_map(|slot| Some((slot, self.read(slot)?))).collect();
-        let sizes = std::iter::successors(Some(before.larger()), |shape| Some(shape.larger()));
-        let mut sizes = sizes.take_while(|shape| shape.buckets() <= self.max_buckets);
+        let larger_shapes =
+            std::iter::successors(Some(old_shape.larger()), |shape| Some(shape.larger()));
+        let mut larger_shapes =
+            larger_shapes.take_while(|shape| shape.buckets() <= self.max_buckets);
         self.block_readers();
-        let done = sizes.any(|shape| {
+        let is_rebuilt = larger_shapes.any(|shape| {
             self.clear(shape);
             entries.iter().all(|(_, (hash, location))| {
                 let slot = self.find_free_slot(shape.buckets_of(*hash), None, search);
                 slot.inspect(|slot| self.fill(*slot, *hash, *location)).is_some()
             })
         });
-        if !done {
+        if !is_rebuilt {
             self.clear(self.shape());
-            self.shape.store(before.to_word(), Ordering::Release);
+            self.shape.store(old_shape.to_word(), Ordering::Release);
             for (slot, (hash, location)) in &entries {
                 self.fill(*slot, *hash, *location);
             }
         }
         self.unblock_readers();
-        done
+        is_rebuilt
     }
 
     /// Empties the table and switches it to `shape`, which must be at least the current size.
@@ -122,75 +127,83 @@ impl IndexTable {
     /// clears the old slots. If an entry finds no free slot, undoes the copies and returns `false`.
     fn migrate_bucket(&self, step: GrowthStep, search: &mut SlotSearch) -> bool {
         let mut copies: [Option<Slot>; SLOTS_PER_BUCKET] = [None; SLOTS_PER_BUCKET];
-        let mut all = true;
-        for (from, copy) in slots_of(step.bucket).zip(&mut copies) {
-            let Some((hash, location)) = self.read(from) else { continue };
-            let buckets = step.after.buckets_of(hash);
+        let mut all_copied = true;
+        for (old_slot, copy) in slots_of(step.bucket).zip(&mut copies) {
+            let Some((hash, location)) = self.read(old_slot) else { continue };
+            let buckets = step.next_shape.buckets_of(hash);
             if buckets.contains(&step.bucket) {
                 continue;
             }
             *copy = self.find_free_slot(buckets, Some(step.bucket), search);
             match *copy {
-                Some(to) => self.fill(to, hash, location),
-                None => all = false,
+                Some(new_slot) => self.fill(new_slot, hash, location),
+                None => all_copied = false,
             }
         }
-        if all {
-            self.shape.store(step.after.to_word(), Ordering::Release);
+        if all_copied {
+            self.shape.store(step.next_shape.to_word(), Ordering::Release);
         }
-        for (from, copy) in slots_of(step.bucket).zip(copies) {
+        for (old_slot, copy) in slots_of(step.bucket).zip(copies) {
             if let Some(copy) = copy {
-                self.vacate(if all { from } else { copy });
+                self.vacate(if all_copied { old_slot } else { copy });
             }
         }
-        all
+        all_copied
     }
 
     /// Finds a free slot in one of `buckets`. If both are full, frees a slot by moving as few entries as possible to their alternative
-    /// buckets (cuckoo hashing). No entry is moved into the bucket `closed`.
+    /// buckets (cuckoo hashing). No entry is moved into the bucket `excluded_bucket`.
     fn find_free_slot(
         &self,
         buckets: [u64; 2],
-        closed: Option<u64>,
+        excluded_bucket: Option<u64>,
         search: &mut SlotSearch,
     ) -> Option<Slot> {
         let shape = self.shape();
-        let reached = &mut search.0;
-        reached.clear();
-        reached.extend(buckets.map(|bucket| ReachedBucket { bucket, from: None }));
-        let mut next = 0;
-        while let Some(ReachedBucket { bucket, .. }) = reached.get(next).copied() {
-            if let Some(free) = slots_of(bucket).find(|slot| self.read(*slot).is_none()) {
-                return Some(self.shift_along_path(reached, next, free));
+        let visited = &mut search.0;
+        visited.clear();
+        visited.extend(buckets.map(|bucket| ReachedBucket { bucket, parent: None }));
+        let mut index = 0;
+        while let Some(ReachedBucket { bucket, .. }) = visited.get(index).copied() {
+            if let Some(free_slot) = slots_of(bucket).find(|slot| self.read(*slot).is_none()) {
+                return Some(self.shift_along_path(visited, index, free_slot));
             }
-            for from in slots_of(bucket) {
-                let other = self.read(from).and_then(|(hash, _)| shape.other_bucket(hash, bucket));
-                let Some(other) = other.filter(|other| Some(*other) != closed) else { continue };
+            for source_slot in slots_of(bucket) {
+                let other_bucket =
+                    self.read(source_slot).and_then(|(hash, _)| shape.other_bucket(hash, bucket));
+                let Some(other_bucket) =
+                    other_bucket.filter(|other_bucket| Some(*other_bucket) != excluded_bucket)
+                else {
+                    continue;
+                };
                 // Visits each bucket once, so that no move undoes another one.
-                if reached.len() < MAX_BUCKETS_SEARCHED
-                    && reached.iter().all(|reached| reached.bucket != other)
+                if visited.len() < MAX_BUCKETS_SEARCHED
+                    && visited.iter().all(|visited| visited.bucket != other_bucket)
                 {
-                    reached.push(ReachedBucket { bucket: other, from: Some((next, from.slot)) });
+                    visited.push(ReachedBucket {
+                        bucket: other_bucket,
+                        parent: Some((index, source_slot.slot)),
+                    });
                 }
             }
-            next += 1;
+            index += 1;
         }
         None
     }
 
     /// Shifts each entry on a cuckoo displacement path to its alternative bucket. The path ends at `reached[end]`, which has the empty slot
-    /// `free`. Returns the slot that becomes free at the start of the path.
-    fn shift_along_path(&self, reached: &[ReachedBucket], end: usize, mut free: Slot) -> Slot {
-        let mut at = end;
-        while let Some((before, slot)) = reached[at].from {
-            let from = Slot { bucket: reached[before].bucket, slot };
-            if let Some((hash, location)) = self.read(from) {
-                self.fill(free, hash, location);
-                self.vacate(from);
+    /// `free_slot`. Returns the slot that becomes free at the start of the path.
+    fn shift_along_path(&self, visited: &[ReachedBucket], end: usize, mut free_slot: Slot) -> Slot {
+        let mut index = end;
+        while let Some((parent_index, slot)) = visited[index].parent {
+            let source_slot = Slot { bucket: visited[parent_index].bucket, slot };
+            if let Some((hash, location)) = self.read(source_slot) {
+                self.fill(free_slot, hash, location);
+                self.vacate(source_slot);
             }
-            free = from;
-            at = before;
+            free_slot = source_slot;
+            index = parent_index;
         }
-        free
+        free_slot
     }
 }

@@ -9,5 +9,5 @@ pub(super) struct ReachedBucket {
     pub(super) bucket: u64,
     /// How the search reached this bucket: the parent bucket's index in the search list, and the parent's slot whose entry could move here.
     /// `None` for a starting bucket.
-    pub(super) from: Option<(usize, usize)>,
+    pub(super) parent: Option<(usize, usize)>,
 }

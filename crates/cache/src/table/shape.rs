@@ -31,7 +31,7 @@ const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 pub(super) struct TableShape {
     buckets: u64,
     /// During a resize, the buckets from this index on have been migrated. Equals `buckets` when no resize is running.
-    emptied_from: u64,
+    migrated_from: u64,
 }
 
 /// One step of an incremental resize, which migrates one bucket.
@@ -40,37 +40,41 @@ pub(super) struct GrowthStep {
     /// The bucket whose entries this resize step migrates.
     pub(super) bucket: u64,
     /// The table's shape after this resize step.
-    pub(super) after: TableShape,
+    pub(super) next_shape: TableShape,
 }
 
 impl TableShape {
     fn new(buckets: u64) -> Self {
-        Self { buckets, emptied_from: buckets }
+        Self { buckets, migrated_from: buckets }
     }
 
     /// Returns the initial shape and the final bucket count for a table of at most `limit` buckets. The initial size is chosen so that
     /// repeated growth by an eighth ends as close to `limit` as possible.
     pub(super) fn growing_to(limit: u64) -> (Self, u64) {
-        let last = |first: u64| {
-            let sizes = std::iter::successors(Some(first), |size| Some(next_bucket_count(*size)));
-            sizes.take_while(|size| *size <= limit).last().unwrap_or(first)
+        let final_size = |initial_size: u64| {
+            let sizes =
+                std::iter::successors(Some(initial_size), |size| Some(next_bucket_count(*size)));
+            sizes.take_while(|size| *size <= limit).last().unwrap_or(initial_size)
         };
-        let firsts = MIN_BUCKETS..=next_bucket_count(MIN_BUCKETS);
-        let first = firsts.rev().max_by_key(|first| last(*first)).unwrap_or(MIN_BUCKETS);
-        (Self::new(first), last(first))
+        let initial_sizes = MIN_BUCKETS..=next_bucket_count(MIN_BUCKETS);
+        let initial_size = initial_sizes
+            .rev()
+            .max_by_key(|initial_size| final_size(*initial_size))
+            .unwrap_or(MIN_BUCKETS);
+        (Self::new(initial_size), final_size(initial_size))
     }
 
     /// Decodes a shape from the word that the table's atomic holds.
     pub(super) fn from_word(word: u64) -> Self {
-        Self { buckets: word >> 32, emptied_from: word & 0xffff_ffff }
+        Self { buckets: word >> 32, migrated_from: word & 0xffff_ffff }
     }
 
     pub(super) fn to_word(self) -> u64 {
-        self.buckets << 32 | self.emptied_from
+        self.buckets << 32 | self.migrated_from
     }
 
     pub(super) fn is_growing(self) -> bool {
-        self.emptied_from < self.buckets
+        self.migrated_from < self.buckets
     }
 
     /// The number of buckets. During a resize, this is the new, larger number.
@@ -85,9 +89,10 @@ impl TableShape {
 
     /// Returns the next step of the current resize, or the first step of a new resize.
     pub(super) fn next_step(self) -> GrowthStep {
-        let bucket = self.emptied_from - 1;
-        let after = if bucket == 0 { self.larger() } else { Self { emptied_from: bucket, ..self } };
-        GrowthStep { bucket, after }
+        let bucket = self.migrated_from - 1;
+        let next_shape =
+            if bucket == 0 { self.larger() } else { Self { migrated_from: bucket, ..self } };
+        GrowthStep { bucket, next_shape }
     }
 
     /// Returns the two candidate buckets in which the entry for `hash` may be stored.
@@ -108,15 +113,15 @@ impl TableShape {
     /// Returns the five sections of the table that can hold entries of `shard`: one for their first candidate buckets, and four for their
     /// second (see [`ALT_BUCKET_DISTANCES`]).
     pub(super) fn parts_of(self, shard: u32) -> impl Iterator<Item = LinePart> {
-        std::iter::once(0).chain(ALT_BUCKET_DISTANCES).map(move |ahead| {
-            let number = (u64::from(shard) + ahead) % u64::from(SHARDS);
-            LinePart { shape: self, shard, number }
+        std::iter::once(0).chain(ALT_BUCKET_DISTANCES).map(move |distance| {
+            let section = (u64::from(shard) + distance) % u64::from(SHARDS);
+            LinePart { shape: self, shard, section }
         })
     }
 
     fn bucket_at(self, position: u64) -> u64 {
         let bucket = (position * self.buckets) >> POSITION_BITS;
-        if bucket < self.emptied_from {
+        if bucket < self.migrated_from {
             bucket
         } else {
             (position * next_bucket_count(self.buckets)) >> POSITION_BITS
@@ -129,13 +134,14 @@ impl TableShape {
 pub(super) struct LinePart {
     shape: TableShape,
     shard: u32,
-    number: u64,
+    section: u64,
 }
 
 impl LinePart {
     pub(super) fn buckets(self) -> RangeInclusive<u64> {
-        let [start, next] = [self.number, self.number + 1].map(|part| part << SHARD_OFFSET_BITS);
-        self.shape.bucket_at(start)..=self.shape.bucket_at(next - 1)
+        let [start, end] =
+            [self.section, self.section + 1].map(|section| section << SHARD_OFFSET_BITS);
+        self.shape.bucket_at(start)..=self.shape.bucket_at(end - 1)
     }
 
     /// Whether the scan of this table section should list the entry `hash`, which was found in `bucket`. The entry must belong to the shard
@@ -144,7 +150,7 @@ impl LinePart {
     pub(super) fn holds(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {
-                position >> SHARD_OFFSET_BITS == self.number
+                position >> SHARD_OFFSET_BITS == self.section
                     && self.shape.bucket_at(position) == bucket
             })
     }
@@ -159,10 +165,11 @@ pub(super) fn shard_of(hash: u64) -> u32 {
 /// second position lies in a different shard (section of the table). The lower half of `hash` selects that shard and the offset within it.
 fn positions(hash: u64) -> [u64; 2] {
     let first = hash >> POSITION_BITS;
-    let rest = hash & ((1 << POSITION_BITS) - 1);
-    let ahead = ALT_BUCKET_DISTANCES[usize::try_from(rest >> (POSITION_BITS - 2)).unwrap_or(0)];
-    let part = ((first >> SHARD_OFFSET_BITS) + ahead) % u64::from(SHARDS);
-    [first, part << SHARD_OFFSET_BITS | rest & ((1 << SHARD_OFFSET_BITS) - 1)]
+    let lower_half = hash & ((1 << POSITION_BITS) - 1);
+    let distance =
+        ALT_BUCKET_DISTANCES[usize::try_from(lower_half >> (POSITION_BITS - 2)).unwrap_or(0)];
+    let section = ((first >> SHARD_OFFSET_BITS) + distance) % u64::from(SHARDS);
+    [first, section << SHARD_OFFSET_BITS | lower_half & ((1 << SHARD_OFFSET_BITS) - 1)]
 }
 
 /// Returns the bucket count after one resize, which grows the table by an eighth.

@@ -25,7 +25,7 @@ fn world() -> World {
 /// Stores an object that fits into the free space, and only then lets the reclaimer free space for the next one.
 fn store_and_reclaim(world: &World, key: &str, bytes: Bytes) {
     let catalog = &world.cache().engine().catalog;
-    let no_eviction = catalog.keeps.evicting.lock();
+    let no_eviction = catalog.keeps.eviction_lock.lock();
     world.drive(world.cache().store(key, bytes)).expect("stored");
     drop(no_eviction);
     let deadline = Instant::now() + PATIENCE;

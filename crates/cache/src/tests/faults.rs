@@ -11,8 +11,8 @@ impl World {
     pub(super) fn any_fault(&self, effects: &[FaultEffect], random: &mut Random) -> Fault {
         let layout = &self.layout;
         let area = match random.below(5) {
-            0 => layout.journal[0]..layout.checkpoint[0],
-            1 => layout.checkpoint[0]..layout.data_offset,
+            0 => layout.journal_offsets[0]..layout.checkpoint_offsets[0],
+            1 => layout.checkpoint_offsets[0]..layout.data_offset,
             2 => layout.data_offset..layout.size,
             _ => 0..layout.size,
         };
@@ -29,7 +29,7 @@ impl World {
     /// Has a checkpoint written. With `stalls`, it stops at one of its writes while later steps go on.
     pub(super) fn checkpoint(&mut self, stalls: bool, random: &mut Random) {
         if stalls {
-            let area = self.layout.checkpoint[0]..self.layout.data_offset;
+            let area = self.layout.checkpoint_offsets[0]..self.layout.data_offset;
             self.arm(Fault {
                 effect: FaultEffect::WriteStall,
                 area,
@@ -71,8 +71,11 @@ impl World {
             self.cache().engine().committer.journal.head().saturating_sub(1 + random.below(2));
         let block = match random.below(5) {
             0 => side as u64 * BLOCK_BYTES,
-            1..=2 => layout.journal[side] + newest % u64::from(layout.journal_blocks) * BLOCK_BYTES,
-            _ => layout.checkpoint[side] + random.below(4) * BLOCK_BYTES,
+            1..=2 => {
+                layout.journal_offsets[side]
+                    + newest % u64::from(layout.journal_blocks) * BLOCK_BYTES
+            }
+            _ => layout.checkpoint_offsets[side] + random.below(4) * BLOCK_BYTES,
         };
         self.flip(block + random.below(BLOCK_BYTES), random);
     }

@@ -78,7 +78,7 @@ fn a_removal_in_a_journal_block_that_cannot_be_read_is_not_undone() {
     let layout = world.layout;
     let newest = world.cache().engine().committer.journal.head() - 1;
     world.crash(Crash::Kill, 8);
-    for copy in layout.journal {
+    for copy in layout.journal_offsets {
         let at = copy + newest % u64::from(layout.journal_blocks) * 4096;
         world.arm(Fault { effect: FaultEffect::ReadError, area: at..at + 1, after: 0, times: 9 });
     }

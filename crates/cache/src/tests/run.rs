@@ -228,6 +228,6 @@ fn recovers(world: &mut World, random: &mut Random) {
         space
             .map
             .segments()
-            .all(|segment| !segment.draining && !segments.pins.is_pinned(segment.first))
+            .all(|segment| !segment.is_draining && !segments.pins.is_pinned(segment.first_region))
     });
 }

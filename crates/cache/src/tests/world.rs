@@ -260,7 +260,7 @@ impl World {
     pub(super) fn start_without_sorted_keys(&mut self) {
         let opened = open_on(self.builder.clone(), self.disk.clone()).expect("opens");
         let listing = opened.engine.listing.clone();
-        listing.keys.stop();
+        listing.key_index.stop();
         // Each of the threads holds the listing until it ends.
         let holders = Arc::strong_count(&listing);
         self.cache = Some(RawDiskCache::start(opened).expect("starts"));
@@ -298,10 +298,10 @@ fn describe(event: &MediumEvent, layout: &FileLayout) -> String {
     let area = |block: usize| {
         let starts = [
             (layout.data_offset, "data"),
-            (layout.checkpoint[1], "checkpoint B"),
-            (layout.checkpoint[0], "checkpoint A"),
-            (layout.journal[1], "journal 2"),
-            (layout.journal[0], "journal 1"),
+            (layout.checkpoint_offsets[1], "checkpoint B"),
+            (layout.checkpoint_offsets[0], "checkpoint A"),
+            (layout.journal_offsets[1], "journal 2"),
+            (layout.journal_offsets[0], "journal 1"),
             (0, "superblock"),
         ];
         let starts = starts.map(|(start, name)| (block_at(start), name));

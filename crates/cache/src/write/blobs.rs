@@ -72,23 +72,23 @@ impl WriteSide {
         let annex = HeaderAnnex::default();
         let header = ExtentHeader::new(&meta, hash, self.catalog.rules.generation(), &annex);
         let shape = header.large_shape();
-        let held = reserve(shape.extent_len).map_err(io::Error::other)?;
+        let space = reserve(shape.extent_len).map_err(io::Error::other)?;
         let len = usize::try_from(shape.extent_len).map_err(io::Error::other)?;
         let mut buffer = self.disk.aligned_buffer(len)?;
         buffer.set_len(len).map_err(io::Error::other)?;
         buffer.fill(0);
-        header.encode_into(&mut buffer, held.reservation.seq, &shape).map_err(io::Error::other)?;
-        let sums: Vec<u32> = bytes.chunks(CHUNK_BYTES).map(crc32c).collect();
-        let trailer = extent::encode_trailer(&sums, header.stamp());
+        header.encode_into(&mut buffer, space.reservation.seq, &shape).map_err(io::Error::other)?;
+        let checksums: Vec<u32> = bytes.chunks(CHUNK_BYTES).map(crc32c).collect();
+        let trailer = extent::encode_trailer(&checksums, header.stamp());
         buffer[BLOCK..BLOCK + bytes.len()].copy_from_slice(bytes);
         buffer[BLOCK + bytes.len()..][..trailer.len()].copy_from_slice(&trailer);
-        self.disk.device.write_at(&buffer, held.reservation.offset)?;
+        self.disk.device.write_at(&buffer, space.reservation.offset)?;
         let units = shape.extent_len / UNIT_BYTES;
         let location =
-            Location::new(held.reservation.offset / UNIT_BYTES, held.reservation.seq, units);
+            Location::new(space.reservation.offset / UNIT_BYTES, space.reservation.seq, units);
         let location = location.with_role(ExtentRole::Internal);
         let change = IndexChange::Parts(vec![NewPart { hash, location, units }]);
-        self.committer.commit_blocking(change, Some(held)).map_err(io::Error::other)?;
+        self.committer.commit_blocking(change, Some(space)).map_err(io::Error::other)?;
         self.disk.flush().map(drop)
     }
 

@@ -25,26 +25,26 @@ pub(crate) struct UploadBudget {
     /// Total number of body bytes that the cache can hold.
     capacity: u64,
     /// The uploads in progress, ordered by when they wrote their first part.
-    bodies: Mutex<BTreeMap<u64, Arc<Body>>>,
+    uploads: Mutex<BTreeMap<u64, Arc<Body>>>,
 }
 
 /// One upload's registration in the [`UploadBudget`], released on drop.
 #[derive(Debug)]
 pub(crate) struct BudgetShare {
     budget: Arc<UploadBudget>,
-    number: u64,
+    sequence: u64,
     /// Bytes of the capacity that are reserved by keeps (eviction exemptions), and unavailable to this upload.
-    kept: u64,
-    body: Arc<Body>,
+    kept_bytes: u64,
+    upload: Arc<Body>,
 }
 
 #[derive(Debug, Default)]
 struct Body {
     /// The announced length of the body in bytes, or 0 if it is unknown.
-    announced: u64,
+    announced_len: u64,
     /// The number of body bytes written so far. Only modified while the budget's lock is held.
-    written: AtomicU64,
-    active_ms: AtomicU64,
+    written_bytes: AtomicU64,
+    last_active_ms: AtomicU64,
 }
 
 impl UploadBudget {
@@ -54,50 +54,56 @@ impl UploadBudget {
     }
 
     pub(crate) fn with_capacity(capacity: u64) -> Arc<Self> {
-        Arc::new(Self { capacity, bodies: Mutex::default() })
+        Arc::new(Self { capacity, uploads: Mutex::default() })
     }
 
-    /// Whether a new upload of `len` bytes fits alongside the running uploads. `kept` is the number of bytes reserved for eviction-exempt
+    /// Whether a new upload of `len` bytes fits alongside the running uploads. `kept_bytes` is the number of bytes reserved for eviction-exempt
     /// objects.
-    pub(crate) fn has_room(&self, len: u64, now_ms: u64, kept: u64) -> bool {
-        let bodies = self.bodies.lock();
-        self.fits(len, bodies.values().map(|body| body.projected_len(len, now_ms)), false, kept)
+    pub(crate) fn has_room(&self, len: u64, now_ms: u64, kept_bytes: u64) -> bool {
+        let uploads = self.uploads.lock();
+        self.fits(
+            len,
+            uploads.values().map(|upload| upload.projected_len(len, now_ms)),
+            false,
+            kept_bytes,
+        )
     }
 
-    /// Registers an upload that is about to write its first part. `announced` is the body's length, if known. `kept` is the number of bytes
+    /// Registers an upload that is about to write its first part. `announced_len` is the body's length, if known. `kept_bytes` is the number of bytes
     /// reserved for eviction-exempt objects.
     pub(crate) fn register(
         self: &Arc<Self>,
-        announced: Option<u64>,
+        announced_len: Option<u64>,
         now_ms: u64,
-        kept: u64,
+        kept_bytes: u64,
     ) -> BudgetShare {
-        let announced = announced.unwrap_or(0);
-        let body = Arc::new(Body { announced, active_ms: now_ms.into(), ..Body::default() });
-        let mut bodies = self.bodies.lock();
-        let number = bodies.last_key_value().map_or(0, |(last, _)| last + 1);
-        bodies.insert(number, body.clone());
-        BudgetShare { budget: self.clone(), number, kept, body }
+        let announced_len = announced_len.unwrap_or(0);
+        let upload =
+            Arc::new(Body { announced_len, last_active_ms: now_ms.into(), ..Body::default() });
+        let mut uploads = self.uploads.lock();
+        let sequence = uploads.last_key_value().map_or(0, |(last, _)| last + 1);
+        uploads.insert(sequence, upload.clone());
+        BudgetShare { budget: self.clone(), sequence, kept_bytes, upload }
     }
 
-    /// Whether an upload of `body_len` bytes fits alongside uploads of the sizes `others`.
+    /// Whether an upload of `body_len` bytes fits alongside uploads of the sizes `other_lens`.
     ///
-    /// The usable capacity is the capacity minus `kept`, the bytes reserved for eviction-exempt objects. All uploads together may use 3/4
+    /// The usable capacity is the capacity minus `kept_bytes`, the bytes reserved for eviction-exempt objects. All uploads together may use 3/4
     /// of the usable capacity, or 13/16 if `with_slack` is set. The rest is left for small objects and unreclaimed space. A very large
     /// upload raises the limit to its own size plus 1/32 of the usable capacity.
     fn fits(
         &self,
         body_len: u64,
-        others: impl Iterator<Item = u64>,
+        other_lens: impl Iterator<Item = u64>,
         with_slack: bool,
-        kept: u64,
+        kept_bytes: u64,
     ) -> bool {
-        let capacity = self.capacity.saturating_sub(kept);
+        let capacity = self.capacity.saturating_sub(kept_bytes);
         let slack = if with_slack { capacity / 16 } else { 0 };
-        let (sum, longest) =
-            others.fold((body_len, body_len), |(sum, longest), len| (sum + len, longest.max(len)));
+        let (sum, longest) = other_lens
+            .fold((body_len, body_len), |(sum, longest), len| (sum + len, longest.max(len)));
         // Check this body alone only if keeps reduce the capacity. Otherwise the maximum object size already ensures that it fits.
-        (kept == 0 || body_len <= capacity)
+        (kept_bytes == 0 || body_len <= capacity)
             && sum <= (capacity / 4 * 3 + slack).max(longest + capacity / 32)
     }
 }
@@ -105,27 +111,33 @@ impl UploadBudget {
 impl BudgetShare {
     /// Records that the upload received data at `now_ms`, so that it does not count as stalled.
     pub(crate) fn note_active(&self, now_ms: u64) {
-        self.body.active_ms.store(now_ms, Ordering::Relaxed);
+        self.upload.last_active_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// Charges a part of `bytes` bytes to the budget. Returns `false` if this upload must be aborted, so that other uploads can finish.
     pub(crate) fn grow(&self, bytes: u64, now_ms: u64) -> bool {
         let budget = &self.budget;
-        let mut bodies = budget.bodies.lock();
-        let written = self.body.written() + bytes;
-        let len = self.body.announced.max(written);
-        let earlier = bodies.range(..self.number);
-        let earlier = earlier.map(|(_, body)| body.projected_len(len - written + bytes, now_ms));
-        let others = bodies.iter().filter(|(number, _)| **number != self.number);
+        let mut uploads = budget.uploads.lock();
+        let written_bytes = self.upload.written() + bytes;
+        let len = self.upload.announced_len.max(written_bytes);
+        let earlier_uploads = uploads.range(..self.sequence);
+        let earlier_uploads = earlier_uploads
+            .map(|(_, upload)| upload.projected_len(len - written_bytes + bytes, now_ms));
+        let other_uploads = uploads.iter().filter(|(sequence, _)| **sequence != self.sequence);
         // The second check includes later uploads. It allows slack, so that those hit their limit and abort before this one does, unless
         // they have stalled.
-        let fits = budget.fits(len, earlier, false, self.kept)
-            && budget.fits(written, others.map(|(_, body)| body.written()), true, self.kept);
+        let fits = budget.fits(len, earlier_uploads, false, self.kept_bytes)
+            && budget.fits(
+                written_bytes,
+                other_uploads.map(|(_, upload)| upload.written()),
+                true,
+                self.kept_bytes,
+            );
         if fits {
-            self.body.written.store(written, Ordering::Relaxed);
-        } else if let Some(body) = bodies.get_mut(&self.number) {
+            self.upload.written_bytes.store(written_bytes, Ordering::Relaxed);
+        } else if let Some(upload) = uploads.get_mut(&self.sequence) {
             // Release this upload's budget immediately. Otherwise other uploads would also abort before this share is dropped.
-            *body = Arc::default();
+            *upload = Arc::default();
         }
         fits
     }
@@ -133,23 +145,23 @@ impl BudgetShare {
 
 impl Drop for BudgetShare {
     fn drop(&mut self) {
-        self.budget.bodies.lock().remove(&self.number);
+        self.budget.uploads.lock().remove(&self.sequence);
     }
 }
 
 impl Body {
     fn written(&self) -> u64 {
-        self.written.load(Ordering::Relaxed)
+        self.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Predicts this upload's size once another upload has written `more` further bytes, assuming equal speeds. A stalled upload is assumed
+    /// Predicts this upload's size once another upload has written `extra_bytes` further bytes, assuming equal speeds. A stalled upload is assumed
     /// not to grow.
-    fn projected_len(&self, more: u64, now_ms: u64) -> u64 {
-        let written = self.written();
-        if now_ms.abs_diff(self.active_ms.load(Ordering::Relaxed)) >= STALL_TIMEOUT_MS {
-            return written;
+    fn projected_len(&self, extra_bytes: u64, now_ms: u64) -> u64 {
+        let written_bytes = self.written();
+        if now_ms.abs_diff(self.last_active_ms.load(Ordering::Relaxed)) >= STALL_TIMEOUT_MS {
+            return written_bytes;
         }
-        written + self.announced.saturating_sub(written).min(more)
+        written_bytes + self.announced_len.saturating_sub(written_bytes).min(extra_bytes)
     }
 }
 

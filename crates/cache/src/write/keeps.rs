@@ -30,17 +30,17 @@ const ENDED_EXPIRY_MS: u64 = 0;
 pub(crate) struct KeepRecords {
     /// The `(expiry time, slot number)` of each slot that may hold a record on disk. Obsolete records are erased before each change, so
     /// that they cannot become active again after a restart.
-    used: BTreeSet<(u64, u32)>,
+    used_slots: BTreeSet<(u64, u32)>,
     /// The free slot numbers that can be reused. If there are none, the next new slot is `used.len()`.
-    gaps: BTreeSet<u32>,
+    free_slots: BTreeSet<u32>,
     next_sequence: u64,
 }
 
 /// Returns the numbers of the storage slots that hold a keep (eviction exemption) record, in ascending order.
 pub(crate) fn used_slots(index: &IndexTable, layout: &FileLayout, secret: &[u8; 16]) -> Vec<u32> {
     let is_used = |slot: &u32| index.find(blob_hash(secret, keep::blob_number(*slot, 0))).is_some();
-    let slots = if index.len() == 0 { 0 } else { keep::slot_count(layout) };
-    (0..slots).filter(is_used).collect()
+    let slot_count = if index.len() == 0 { 0 } else { keep::slot_count(layout) };
+    (0..slot_count).filter(is_used).collect()
 }
 
 impl KeepRecords {
@@ -57,21 +57,21 @@ impl KeepRecords {
             return Err(writes.disk.io_error("reading the keeps", source));
         }
         entries.sort_unstable_by_key(|entry| (entry.sequence, entry.slot));
-        let below_last = 0..slots.last().copied().unwrap_or(0);
+        let slot_range = 0..slots.last().copied().unwrap_or(0);
         let mut records = Self {
-            used: slots.iter().map(|slot| (ENDED_EXPIRY_MS, *slot)).collect(),
-            gaps: below_last.filter(|slot| slots.binary_search(slot).is_err()).collect(),
+            used_slots: slots.iter().map(|slot| (ENDED_EXPIRY_MS, *slot)).collect(),
+            free_slots: slot_range.filter(|slot| slots.binary_search(slot).is_err()).collect(),
             next_sequence: entries.last().map_or(0, |entry| entry.sequence.saturating_add(1)),
         };
-        let mut newest = BTreeMap::new();
+        let mut newest_by_name = BTreeMap::new();
         for entry in &entries {
-            records.note_written(entry, newest.insert(&entry.name, entry).map(Arc::as_ref));
+            records.note_written(entry, newest_by_name.insert(&entry.name, entry).map(Arc::as_ref));
         }
-        let in_force: Vec<_> = newest.into_values().collect();
-        catalog.keeps.publish(KeepTable::from_entries(&in_force, &catalog.keeps.limits));
+        let active_keeps: Vec<_> = newest_by_name.into_values().collect();
+        catalog.keeps.publish(KeepTable::from_entries(&active_keeps, &catalog.keeps.limits));
         if let Some(table) = catalog.keep_table() {
             let needed = table.claimed().entries;
-            let allowed = catalog.keeps.limits.entries;
+            let allowed = catalog.keeps.limits.max_entries;
             if needed > allowed {
                 tracing::warn!(
                     needed,
@@ -91,31 +91,35 @@ impl KeepRecords {
         limit: u64,
     ) -> Result<(), CacheError> {
         check_key(&keep.name)?;
-        keep.stems.iter().try_for_each(|declared| check_key(&declared.stem))?;
+        keep.stems.iter().try_for_each(|stem| check_key(&stem.stem))?;
         check_limit("bytes in the record of one keep", keep.encoded_len(), MAX_RECORD_BYTES)?;
         let catalog = &writes.catalog;
-        let before = self.clear_unused(writes)?;
-        let next_slot = u32::try_from(self.used.len()).unwrap_or(u32::MAX);
-        let slot = self.gaps.first().copied().unwrap_or(next_slot);
+        let old_table = self.clear_unused(writes)?;
+        let next_slot = u32::try_from(self.used_slots.len()).unwrap_or(u32::MAX);
+        let slot = self.free_slots.first().copied().unwrap_or(next_slot);
         let entry = KeepEntry::new(keep, slot, self.next_sequence, &catalog.secret);
-        let mut both = KeepTable::clone(&before);
-        both.insert(&entry, &catalog.keeps.limits);
-        let mut next = both.clone();
-        let earlier = next.commit(&entry, &catalog.keeps.limits);
-        catalog.keeps.limits.check(&next, &before, limit)?;
+        let mut interim_table = KeepTable::clone(&old_table);
+        interim_table.insert(&entry, &catalog.keeps.limits);
+        let mut new_table = interim_table.clone();
+        let replaced_keep = new_table.commit(&entry, &catalog.keeps.limits);
+        catalog.keeps.limits.check(&new_table, &old_table, limit)?;
         // Activate the keep before writing its record, so that making room for the record cannot evict the objects that the keep protects.
-        catalog.keeps.publish(both);
-        self.gaps.remove(&slot);
-        self.used.insert((ENDED_EXPIRY_MS, slot));
+        catalog.keeps.publish(interim_table);
+        self.free_slots.remove(&slot);
+        self.used_slots.insert((ENDED_EXPIRY_MS, slot));
         self.next_sequence += 1;
-        let written = write_slot(writes, slot, &keep.encode(entry.sequence));
-        if written.is_ok() {
-            self.note_written(&entry, earlier.as_deref());
+        let write_result = write_slot(writes, slot, &keep.encode(entry.sequence));
+        if write_result.is_ok() {
+            self.note_written(&entry, replaced_keep.as_deref());
         }
-        catalog.keeps.publish(if written.is_ok() { next } else { KeepTable::clone(&before) });
+        catalog.keeps.publish(if write_result.is_ok() {
+            new_table
+        } else {
+            KeepTable::clone(&old_table)
+        });
         // Ignore a failed cleanup, because the next change or restart handles the leftover record.
         drop(self.clear_unused(writes));
-        written
+        write_result
     }
 
     pub(crate) fn release(
@@ -124,11 +128,11 @@ impl KeepRecords {
         name: &str,
     ) -> Result<bool, CacheError> {
         let keeps = &writes.catalog.keeps;
-        let before = self.clear_unused(writes)?;
-        let Some(entry) = before.find(name) else { return Ok(false) };
-        let mut next = KeepTable::clone(&before);
-        next.remove(&entry, &keeps.limits);
-        keeps.publish(next);
+        let old_table = self.clear_unused(writes)?;
+        let Some(entry) = old_table.find(name) else { return Ok(false) };
+        let mut new_table = KeepTable::clone(&old_table);
+        new_table.remove(&entry, &keeps.limits);
+        keeps.publish(new_table);
         self.note_ended(&entry);
         self.clear_unused(writes).map(|_| true)
     }
@@ -137,39 +141,40 @@ impl KeepRecords {
     pub(crate) fn read(writes: &Arc<WriteSide>, name: &str) -> Result<Option<Keep>, CacheError> {
         let find = || writes.catalog.keep_table()?.find(name);
         while let Some(entry) = find() {
-            let read = read_slot(writes, entry.slot).map(|(keep, _)| Some(keep));
+            let result = read_slot(writes, entry.slot).map(|(keep, _)| Some(keep));
             // The read is valid if the keep is still in the table, because a slot is cleared or reused only after its keep is removed.
-            if find().is_some_and(|now| Arc::ptr_eq(&now, &entry)) {
-                return read.map_err(|source| writes.disk.io_error("reading a keep", source));
+            if find().is_some_and(|current| Arc::ptr_eq(&current, &entry)) {
+                return result.map_err(|source| writes.disk.io_error("reading a keep", source));
             }
         }
         Ok(None)
     }
 
     fn note_written(&mut self, entry: &KeepEntry, replaced: Option<&KeepEntry>) {
-        self.used.remove(&(ENDED_EXPIRY_MS, entry.slot));
-        self.used.insert((entry.until_ms, entry.slot));
+        self.used_slots.remove(&(ENDED_EXPIRY_MS, entry.slot));
+        self.used_slots.insert((entry.until_ms, entry.slot));
         if let Some(replaced) = replaced {
             self.note_ended(replaced);
         }
     }
 
     fn note_ended(&mut self, entry: &KeepEntry) {
-        self.used.remove(&(entry.until_ms, entry.slot));
-        self.used.insert((ENDED_EXPIRY_MS, entry.slot));
+        self.used_slots.remove(&(entry.until_ms, entry.slot));
+        self.used_slots.insert((ENDED_EXPIRY_MS, entry.slot));
     }
 
     /// Durably erases the records of expired, replaced and released keeps (eviction exemptions). Returns the table of active keeps.
     fn clear_unused(&mut self, writes: &WriteSide) -> Result<Arc<KeepTable>, CacheError> {
         let table = writes.catalog.keep_table().unwrap_or_default();
         // Every record that expires before the earliest active keep is obsolete.
-        let unused: Vec<_> = self.used.range(..(table.first_end_ms(), 0)).copied().collect();
-        if !unused.is_empty() {
-            unused.iter().try_for_each(|(_, slot)| clear_slot(writes, *slot))?;
+        let obsolete_slots: Vec<_> =
+            self.used_slots.range(..(table.first_end_ms(), 0)).copied().collect();
+        if !obsolete_slots.is_empty() {
+            obsolete_slots.iter().try_for_each(|(_, slot)| clear_slot(writes, *slot))?;
             writes.committer.commit_blocking(IndexChange::flush(&writes.catalog), None)?;
-            for (end, slot) in unused {
-                self.used.remove(&(end, slot));
-                self.gaps.insert(slot);
+            for (until_ms, slot) in obsolete_slots {
+                self.used_slots.remove(&(until_ms, slot));
+                self.free_slots.insert(slot);
             }
         }
         Ok(table)
@@ -187,20 +192,20 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
     let disk = &writes.disk;
     // Clear the slot first. If an earlier record lost its first piece to damage, the slot looks free but still holds the other pieces.
     clear_slot(writes, slot)?;
-    let failed = |source: io::Error| {
+    let io_error = |source: io::Error| {
         source.downcast().unwrap_or_else(|source| disk.io_error("writing a keep", source))
     };
     let failed_flushes = *disk.failed_flushes.lock();
     for (piece, bytes) in (0..).zip(record.chunks(piece_bytes(writes))) {
         let number = keep::blob_number(slot, piece);
-        writes.write_keep_blob(number, bytes).map_err(failed)?;
+        writes.write_keep_blob(number, bytes).map_err(io_error)?;
         if catalog.index.find(blob_hash(&catalog.secret, number)).is_none() {
             // The piece was written but not indexed, which means that the index is full.
             return Err(writes.no_space_error(record.len() as u64));
         }
     }
     writes.committer.commit_blocking(IndexChange::flush(catalog), None)?;
-    disk.flush_since(failed_flushes).map_err(failed)
+    disk.flush_since(failed_flushes).map_err(io_error)
 }
 
 /// Whether any read since the cache was opened has failed for a reason other than a bad sector.
@@ -220,17 +225,17 @@ fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
             None
         }
     };
-    let read = |share: &[u32]| share.iter().filter_map(read_one).collect::<Vec<_>>();
-    let mut shares = slots.chunks(slots.len().div_ceil(MAX_READERS).max(RECORDS_PER_READER));
-    let first_share = shares.next().unwrap_or_default();
+    let read_batch = |batch: &[u32]| batch.iter().filter_map(read_one).collect::<Vec<_>>();
+    let mut batches = slots.chunks(slots.len().div_ceil(MAX_READERS).max(RECORDS_PER_READER));
+    let first_batch = batches.next().unwrap_or_default();
     thread::scope(|scope| {
-        let spawn = |share| thread::Builder::new().spawn_scoped(scope, move || read(share));
-        let readers: Vec<_> = shares.map(|share| (share, spawn(share))).collect();
-        let mut entries = read(first_share);
-        for (share, reader) in readers {
+        let spawn = |batch| thread::Builder::new().spawn_scoped(scope, move || read_batch(batch));
+        let readers: Vec<_> = batches.map(|batch| (batch, spawn(batch))).collect();
+        let mut entries = read_batch(first_batch);
+        for (batch, reader) in readers {
             entries.extend(match reader {
                 Ok(reader) => reader.join().unwrap_or_else(|cause| panic::resume_unwind(cause)),
-                Err(_) => read(share),
+                Err(_) => read_batch(batch),
             });
         }
         entries
@@ -238,9 +243,9 @@ fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
 }
 
 fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {
-    let mut start = [0; START_BYTES];
-    writes.read_blob(keep::blob_number(slot, 0), 0, &mut start)?;
-    let mut record = vec![0; keep::record_len(&start).map_err(io::Error::other)?];
+    let mut prefix = [0; START_BYTES];
+    writes.read_blob(keep::blob_number(slot, 0), 0, &mut prefix)?;
+    let mut record = vec![0; keep::record_len(&prefix).map_err(io::Error::other)?];
     for (piece, bytes) in (0..).zip(record.chunks_mut(piece_bytes(writes))) {
         writes.read_blob(keep::blob_number(slot, piece), 0, bytes)?;
     }
@@ -251,8 +256,8 @@ fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {
 /// looks for that piece to detect the record.
 fn clear_slot(writes: &WriteSide, slot: u32) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
-    let longest = MAX_RECORD_BYTES.min(catalog.layout.capacity());
-    let pieces = (0..longest.div_ceil(piece_bytes(writes) as u64)).rev();
+    let max_record_bytes = MAX_RECORD_BYTES.min(catalog.layout.capacity());
+    let pieces = (0..max_record_bytes.div_ceil(piece_bytes(writes) as u64)).rev();
     let hashes = pieces.map(|piece| blob_hash(&catalog.secret, keep::blob_number(slot, piece)));
     let hashes: Vec<u64> = hashes.filter(|hash| catalog.index.find(*hash).is_some()).collect();
     if hashes.is_empty() {

@@ -72,19 +72,19 @@ pub struct ObjectWriter {
     writes: Arc<WriteSide>,
     key: String,
     hash: u64,
-    announced: Option<u64>,
+    announced_len: Option<u64>,
     /// Maximum allowed body length in bytes.
-    limit: u64,
+    max_len: u64,
     options: StoreOptions,
     annex: HeaderAnnex,
     upload: UploadTicket,
-    written: u64,
+    written_bytes: u64,
     /// The body bytes buffered since the last complete 64 KiB chunk.
     tail: BodyTail,
     /// A large buffer that collects several 64 KiB chunks of a long body. While this buffer is in use, `tail` is a view of its unfinished
     /// last chunk.
-    long: Option<BodyBuffer>,
-    large: Option<Box<PartWriter>>,
+    long_buffer: Option<BodyBuffer>,
+    part_writer: Option<Box<PartWriter>>,
     /// Reports write progress to readers that stream the body while it is written. `None` until [`Self::follow`] is called.
     reporter: Option<ProgressReporter>,
     shares_writes: bool,
@@ -96,12 +96,12 @@ pub struct ObjectWriter {
 pub struct BodyBuffers(Arc<Disk>);
 
 impl BodyBuffers {
-    /// Allocates the next buffer for a body. `written` is the number of bytes written so far, and `left` is the number remaining, if known.
-    pub fn next(&self, written: u64, left: Option<u64>) -> Result<BodyBuffer, BufferError> {
-        if let Some(long) = self.0.body_buffer(written, left)? {
-            return Ok(long);
+    /// Allocates the next buffer for a body. `written` is the number of bytes written so far, and `remaining` is the number remaining, if known.
+    pub fn next(&self, written: u64, remaining: Option<u64>) -> Result<BodyBuffer, BufferError> {
+        if let Some(long_buffer) = self.0.body_buffer(written, remaining)? {
+            return Ok(long_buffer);
         }
-        let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
+        let tier = remaining.and_then(|remaining| BufferTier::for_size(remaining.try_into().ok()?));
         self.0.memory.short.acquire_tier(tier.unwrap_or(BufferTier::Large)).map(BodyBuffer::from)
     }
 }
@@ -110,13 +110,13 @@ impl ObjectWriter {
     pub(crate) fn new(
         writes: Arc<WriteSide>,
         key: &str,
-        announced: Option<u64>,
-        limit: u64,
+        announced_len: Option<u64>,
+        max_len: u64,
         options: StoreOptions,
     ) -> Result<Self, CacheError> {
         check_options(&options)?;
-        if let Some(len) = announced {
-            check_len(len, limit)?;
+        if let Some(len) = announced_len {
+            check_len(len, max_len)?;
             writes.check_budget(len, writes.catalog.kept_until(key).is_some())?;
         }
         let hash = writes.catalog.hash(key);
@@ -126,14 +126,14 @@ impl ObjectWriter {
             writes,
             key: key.to_owned(),
             hash,
-            announced,
-            limit,
+            announced_len,
+            max_len,
             options,
             annex: HeaderAnnex::default(),
-            written: 0,
+            written_bytes: 0,
             tail: BodyTail::default(),
-            long: None,
-            large: None,
+            long_buffer: None,
+            part_writer: None,
             reporter: None,
             shares_writes: false,
         })
@@ -158,7 +158,7 @@ impl ObjectWriter {
     /// [`RawDiskCache::open_expired`]: crate::RawDiskCache::open_expired
     /// [`RawDiskCache::renew`]: crate::RawDiskCache::renew
     pub fn keep_when_expired(&mut self) {
-        self.annex.outlives = true;
+        self.annex.outlives_expiry = true;
     }
 
     /// Lets [`Self::finish`] wait up to 8 ms, so that this object's disk write can be batched with others. This saves CPU time when storing
@@ -187,12 +187,12 @@ impl ObjectWriter {
         self.check_growth(chunk.len())?;
         let mut rest = chunk;
         while !rest.is_empty() {
-            if let Some(long) = self.take_long_buffer()? {
-                let taken = self.append(long, rest)?;
-                rest = &rest[taken..];
+            if let Some(long_buffer) = self.take_long_buffer()? {
+                let copied_bytes = self.append(long_buffer, rest)?;
+                rest = &rest[copied_bytes..];
                 if self.tail.len() == CHUNK_BYTES {
-                    let whole = std::mem::take(&mut self.tail).into_bytes();
-                    self.put_chunk(whole).await?;
+                    let full_chunk = std::mem::take(&mut self.tail).into_bytes();
+                    self.put_chunk(full_chunk).await?;
                 }
                 continue;
             }
@@ -203,14 +203,14 @@ impl ObjectWriter {
                 }
                 // The tail is read-only or its small buffer is full, so copy it into a buffer of a full chunk's size and continue there.
                 tail => {
-                    let mut larger = self.writes.disk.short_buffer(CHUNK_BYTES)?;
-                    larger.fill_from(&tail, Reason::Ingest);
-                    larger
+                    let mut chunk_buffer = self.writes.disk.short_buffer(CHUNK_BYTES)?;
+                    chunk_buffer.fill_from(&tail, Reason::Ingest);
+                    chunk_buffer
                 }
             };
-            let taken = buffer.fill_from(rest, Reason::Ingest);
-            rest = &rest[taken..];
-            self.written += taken as u64;
+            let copied_bytes = buffer.fill_from(rest, Reason::Ingest);
+            rest = &rest[copied_bytes..];
+            self.written_bytes += copied_bytes as u64;
             if buffer.len() >= CHUNK_BYTES {
                 self.put_chunk(buffer.freeze()).await?;
             } else {
@@ -234,7 +234,7 @@ impl ObjectWriter {
             return self.write(&chunk).await;
         }
         self.check_growth(chunk.len())?;
-        self.written += chunk.len() as u64;
+        self.written_bytes += chunk.len() as u64;
         while chunk.len() >= CHUNK_BYTES {
             self.put_chunk(chunk.split_to(CHUNK_BYTES)).await?;
         }
@@ -250,7 +250,7 @@ impl ObjectWriter {
 
     /// Bytes written so far.
     pub fn written(&self) -> u64 {
-        self.written
+        self.written_bytes
     }
 
     /// Commits the object and makes it visible to readers. `digest` is the body's SHA-256, if known. Once this returns, the object survives
@@ -260,24 +260,26 @@ impl ObjectWriter {
     /// [`CacheError::LengthMismatch`] when the body is shorter than announced, [`CacheError::PreconditionFailed`] when
     /// [`StoreOptions::expect`] does not hold; nothing is visible then.
     pub async fn finish(mut self, digest: Option<[u8; 32]>) -> Result<Stored, CacheError> {
-        if let Some(expected) = self.announced
-            && expected != self.written
+        if let Some(expected_len) = self.announced_len
+            && expected_len != self.written_bytes
         {
-            return Err(self.length_mismatch_error(expected, self.written));
+            return Err(self.length_mismatch_error(expected_len, self.written_bytes));
         }
         let meta = self.take_meta(digest);
-        let (current, replaces) = self.check_precondition().await?;
+        let (expected_extent, replaces_live) = self.check_precondition().await?;
         // Box the futures for large bodies, so that their state does not enlarge the future of every small store.
-        let (body, claim, part) = match self.large.take() {
+        let (body, claim, part) = match self.part_writer.take() {
             None => (self.tail.into_bytes(), None, None),
-            Some(large) if self.shares_writes => {
-                let (claim, part) = Box::pin(large.finish_shared(self.tail)).await?;
+            Some(part_writer) if self.shares_writes => {
+                let (claim, part) = Box::pin(part_writer.finish_shared(self.tail)).await?;
                 (Bytes::new(), Some(claim), part)
             }
-            Some(large) => (Bytes::new(), Some(Box::pin(large.finish(self.tail)).await?), None),
+            Some(part_writer) => {
+                (Bytes::new(), Some(Box::pin(part_writer.finish(self.tail)).await?), None)
+            }
         };
-        let divided = claim.as_ref().map(|claim| claim.divided);
-        let annex = HeaderAnnex { divided, ..self.annex };
+        let layout = claim.as_ref().map(|claim| claim.layout);
+        let annex = HeaderAnnex { divided: layout, ..self.annex };
         let generation = self.upload.generation;
         let content = Box::new(ExtentContent {
             meta,
@@ -286,17 +288,17 @@ impl ObjectWriter {
             generation,
             body,
             part,
-            renews: false,
+            is_renewal: false,
         });
         let packer = &self.writes.packer;
         let is_urgent = !self.shares_writes;
-        let committed = packer.store(content, current, self.upload, claim, is_urgent).await?;
-        let Some(version) = committed.version else {
+        let outcome = packer.store(content, expected_extent, self.upload, claim, is_urgent).await?;
+        let Some(version) = outcome.version else {
             return Err(CacheError::PreconditionFailed { key: self.key });
         };
         Ok(Stored {
-            replaced: replaces && committed.previous.is_some(),
-            len: self.written,
+            replaced: replaces_live && outcome.previous_location.is_some(),
+            len: self.written_bytes,
             version,
         })
     }
@@ -307,70 +309,78 @@ impl ObjectWriter {
     /// # Errors
     /// [`CacheError::NoSpace`]; [`CacheError::Io`].
     pub async fn finish_unstored(mut self) -> Result<(), CacheError> {
-        if let Some(large) = self.large.take() {
-            large.finish(self.tail).await?;
+        if let Some(part_writer) = self.part_writer.take() {
+            part_writer.finish(self.tail).await?;
         }
         Ok(())
     }
 
     /// Checks that the body may grow by `len` bytes.
     fn check_growth(&self, len: usize) -> Result<(), CacheError> {
-        let total = self.written + len as u64;
-        match self.announced {
+        let total = self.written_bytes + len as u64;
+        match self.announced_len {
             Some(expected) if total > expected => Err(self.length_mismatch_error(expected, total)),
             Some(_) => Ok(()),
-            None => check_len(total, self.limit),
+            None => check_len(total, self.max_len),
         }
     }
 
     /// Takes the current large buffer, or allocates one, for the next bytes of the body. `None` means that the caller must use a small
     /// buffer.
     fn take_long_buffer(&mut self) -> Result<Option<BodyBuffer>, CacheError> {
-        let long = self.long.take().filter(|long| long.len() % CHUNK_BYTES == self.tail.len());
-        if long.is_some() || !self.tail.is_empty() {
-            return Ok(long);
+        let long_buffer = self
+            .long_buffer
+            .take()
+            .filter(|long_buffer| long_buffer.len() % CHUNK_BYTES == self.tail.len());
+        if long_buffer.is_some() || !self.tail.is_empty() {
+            return Ok(long_buffer);
         }
-        let left = self.announced.map(|len| len - self.written);
-        Ok(self.writes.disk.body_buffer(self.written, left)?)
+        let remaining = self.announced_len.map(|len| len - self.written_bytes);
+        Ok(self.writes.disk.body_buffer(self.written_bytes, remaining)?)
     }
 
-    /// Copies a prefix of `bytes` into the buffer `long`, stopping at the next 64 KiB chunk boundary. Returns the number of bytes copied.
-    fn append(&mut self, mut long: BodyBuffer, bytes: &[u8]) -> Result<usize, CacheError> {
-        let start = long.len() - self.tail.len();
+    /// Copies a prefix of `bytes` into the buffer `long_buffer`, stopping at the next 64 KiB chunk boundary. Returns the number of bytes copied.
+    fn append(&mut self, mut long_buffer: BodyBuffer, bytes: &[u8]) -> Result<usize, CacheError> {
+        let start = long_buffer.len() - self.tail.len();
         let bytes = &bytes[..bytes.len().min(CHUNK_BYTES - self.tail.len())];
-        let taken = copy_counted(long.unfilled(), bytes, Reason::Ingest);
-        long.advance(taken)?;
-        self.written += taken as u64;
-        let mut tail = long.filled();
+        let copied_bytes = copy_counted(long_buffer.unfilled(), bytes, Reason::Ingest);
+        long_buffer.advance(copied_bytes)?;
+        self.written_bytes += copied_bytes as u64;
+        let mut tail = long_buffer.filled();
         tail.advance(start);
         self.tail = BodyTail::Shared(tail);
-        self.long = if long.unfilled().is_empty() { long.into_next() } else { Some(long) };
-        Ok(taken)
+        self.long_buffer = if long_buffer.unfilled().is_empty() {
+            long_buffer.into_next()
+        } else {
+            Some(long_buffer)
+        };
+        Ok(copied_bytes)
     }
 
-    fn chunk_len(&self, at_least: usize) -> usize {
-        let announced = self.announced.map_or(CHUNK_BYTES as u64, |len| len - self.written);
-        let expected = usize::try_from(announced).unwrap_or(CHUNK_BYTES);
-        if self.large.is_some() {
+    fn chunk_len(&self, min_len: usize) -> usize {
+        let remaining =
+            self.announced_len.map_or(CHUNK_BYTES as u64, |len| len - self.written_bytes);
+        let expected_len = usize::try_from(remaining).unwrap_or(CHUNK_BYTES);
+        if self.part_writer.is_some() {
             CHUNK_BYTES
         } else {
-            expected.max(at_least.min(CHUNK_BYTES)).clamp(1, CHUNK_BYTES)
+            expected_len.max(min_len.min(CHUNK_BYTES)).clamp(1, CHUNK_BYTES)
         }
     }
 
     async fn put_chunk(&mut self, chunk: Bytes) -> Result<(), CacheError> {
-        let large = match &mut self.large {
-            Some(large) => large,
+        let part_writer = match &mut self.part_writer {
+            Some(part_writer) => part_writer,
             none => {
                 let progress =
                     self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
                 let generation = self.upload.generation;
-                let large = PartWriter::new(&self.writes, self.hash, generation, progress)?;
+                let part_writer = PartWriter::new(&self.writes, self.hash, generation, progress)?;
                 let is_kept = self.writes.catalog.kept_until(&self.key).is_some();
-                none.insert(Box::new(large.with_len(self.announced).with_kept(is_kept)))
+                none.insert(Box::new(part_writer.with_len(self.announced_len).with_kept(is_kept)))
             }
         };
-        large.put(chunk).await
+        part_writer.put(chunk).await
     }
 
     fn length_mismatch_error(&self, expected: u64, actual: u64) -> CacheError {
@@ -382,7 +392,7 @@ impl ObjectWriter {
         let expires_ms = self.writes.expires_ms(now_ms, self.options.ttl);
         ObjectMeta {
             key: self.key.clone(),
-            len: self.written,
+            len: self.written_bytes,
             content_type: self.options.content_type.take(),
             tags: std::mem::take(&mut self.options.tags),
             stored_ms: now_ms,
@@ -395,31 +405,31 @@ impl ObjectWriter {
     /// Checks the store's precondition ([`StoreOptions::expect`]). Returns the index state that must still hold at commit time, and whether
     /// an unexpired object will be replaced.
     async fn check_precondition(&self) -> Result<(ExpectedExtent, bool), CacheError> {
-        let seen = self.writes.catalog.index.find(self.hash);
+        let indexed_location = self.writes.catalog.index.find(self.hash);
         // Box the lookup to keep this future small. It rarely runs, because most keys are new.
-        let found = if seen.is_some() {
+        let lookup = if indexed_location.is_some() {
             Box::pin(self.writes.reads.peek(&self.key)).await
         } else {
             Ok(None)
         };
-        let live = match found {
+        let live_object = match lookup {
             // An I/O error means that the existing object is kept (exempt from eviction) but currently unreadable. An unconditional store
             // can still replace it.
             Err(CacheError::Io { .. }) if self.options.expect == Expect::Any => {
                 return Ok((ExpectedExtent::Any, true));
             }
-            found => found?,
+            lookup => lookup?,
         };
-        let failed = || Err(CacheError::PreconditionFailed { key: self.key.clone() });
+        let precondition_error = || Err(CacheError::PreconditionFailed { key: self.key.clone() });
         match self.options.expect {
-            Expect::Any => Ok((ExpectedExtent::Any, live.is_some())),
-            Expect::Absent if live.is_some() => failed(),
-            Expect::Absent => Ok((ExpectedExtent::Is(seen), false)),
-            Expect::Version(version) => match live {
+            Expect::Any => Ok((ExpectedExtent::Any, live_object.is_some())),
+            Expect::Absent if live_object.is_some() => precondition_error(),
+            Expect::Absent => Ok((ExpectedExtent::Is(indexed_location), false)),
+            Expect::Version(version) => match live_object {
                 Some(description) if description.version == version => {
                     Ok((ExpectedExtent::Is(Some(description.location())), true))
                 }
-                _ => failed(),
+                _ => precondition_error(),
             },
         }
     }
@@ -446,10 +456,10 @@ pub(crate) fn check_tags_and_attributes(
     check_metadata("list of tags", tags.len(), MAX_TAGS)?;
     check_metadata("text of a tag", lens().max().unwrap_or(0), MAX_TAG_BYTES)?;
     check_metadata("text of the attributes", attributes.len(), MAX_ATTRIBUTES_BYTES)?;
-    let together = lens().sum::<usize>() + attributes.len();
-    check_metadata("text of the tags and attributes", together, MAX_TAGS_AND_ATTRIBUTES_BYTES)
+    let total_len = lens().sum::<usize>() + attributes.len();
+    check_metadata("text of the tags and attributes", total_len, MAX_TAGS_AND_ATTRIBUTES_BYTES)
 }
 
-fn check_metadata(what: &'static str, len: usize, limit: usize) -> Result<(), CacheError> {
-    if len > limit { Err(CacheError::MetadataTooLong { what, len, limit }) } else { Ok(()) }
+fn check_metadata(field: &'static str, len: usize, limit: usize) -> Result<(), CacheError> {
+    if len > limit { Err(CacheError::MetadataTooLong { what: field, len, limit }) } else { Ok(()) }
 }

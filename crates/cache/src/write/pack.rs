@@ -45,13 +45,13 @@ pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
         }
     };
     while let Some(first) = queue.recv() {
-        queue.wait_for_batch(first.since + MAX_BATCH_DELAY);
-        let mut bytes = first.content.unwritten_bytes();
+        queue.wait_for_batch(first.queued_at + MAX_BATCH_DELAY);
+        let mut batch_bytes = first.content.unwritten_bytes();
         let mut batch = vec![first];
-        while bytes < BATCH_BYTES
+        while batch_bytes < BATCH_BYTES
             && let Some(next) = queue.try_recv()
         {
-            bytes += next.content.unwritten_bytes();
+            batch_bytes += next.content.unwritten_bytes();
             batch.push(next);
         }
         store_batch(writes, &mut pack, batch);
@@ -66,59 +66,66 @@ fn wait_for_commits(writes: &WriteSide) {
 }
 
 fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<QueuedObject>) {
-    let mut packed = Vec::with_capacity(batch.len());
-    let parts = batch.iter().filter_map(|needle| needle.content.part.as_ref());
-    let written = pending::write_all(&*writes.disk.device, parts.collect());
-    for needle in batch {
-        if let (Err(error), Some(_)) = (&written, &needle.content.part) {
+    let mut changes = Vec::with_capacity(batch.len());
+    let parts = batch.iter().filter_map(|object| object.content.part.as_ref());
+    let write_result = pending::write_all(&*writes.disk.device, parts.collect());
+    for object in batch {
+        if let (Err(error), Some(_)) = (&write_result, &object.content.part) {
             drop(
-                needle
+                object
                     .reply
                     .send(Err(writes.disk.io_error("writing an object", clone_io_error(error)))),
             );
             continue;
         }
-        let len = header(&needle.content).small_shape().extent_len;
-        let reserved =
+        let len = header(&object.content).small_shape().extent_len;
+        let free_space =
             writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES);
-        let held = if let Some(held) = reserved {
-            Ok(held)
+        let space = if let Some(space) = free_space {
+            Ok(space)
         } else {
             // Commit the packed objects before waiting for space, because the reclaimer may need the segments that they
             // pin.
-            flush_and_submit(writes, pack, std::mem::take(&mut packed));
+            flush_and_submit(writes, pack, std::mem::take(&mut changes));
             wait_for_commits(writes);
-            let at_most = writes.pin_wait.saturating_sub(needle.since.elapsed());
-            writes.reserve_blocking(at_most, SegmentClass::SmallProbation, len, UNIT_BYTES)
+            let timeout = writes.pin_wait.saturating_sub(object.queued_at.elapsed());
+            writes.reserve_blocking(timeout, SegmentClass::SmallProbation, len, UNIT_BYTES)
         };
-        let QueuedObject { content, current, upload, claim, reply, permit, .. } = needle;
+        let QueuedObject { content, expected_extent, upload, claim, reply, permit, .. } = object;
         let catalog = &writes.catalog;
-        let renews = content.renews;
+        let is_renewal = content.is_renewal;
         pack.replaces_kept |= catalog.kept_until(&content.meta.key).is_some()
             && catalog.index.find(content.hash).is_some();
-        match held.and_then(|held| Ok((encode_into_pack(writes, pack, *content, &held)?, held))) {
-            Ok((description, held)) => {
-                let change = IndexChange::Insert { description, current, upload, claim, renews };
-                packed.push(QueuedChange::new(change, held, reply, permit));
+        match space.and_then(|space| Ok((encode_into_pack(writes, pack, *content, &space)?, space)))
+        {
+            Ok((description, space)) => {
+                let change = IndexChange::Insert {
+                    description,
+                    current: expected_extent,
+                    upload,
+                    claim,
+                    renews: is_renewal,
+                };
+                changes.push(QueuedChange::new(change, space, reply, permit));
             }
             Err(error) => drop(reply.send(Err(error))),
         }
     }
-    flush_and_submit(writes, pack, packed);
+    flush_and_submit(writes, pack, changes);
 }
 
 /// Writes the buffered objects to disk, and hands them to the commit thread. That thread replies to the callers while the next batch is
 /// written.
-fn flush_and_submit(writes: &WriteSide, pack: &mut PackBuffer, packed: Vec<QueuedChange>) {
+fn flush_and_submit(writes: &WriteSide, pack: &mut PackBuffer, changes: Vec<QueuedChange>) {
     // If a kept object is being replaced, flush the data before committing. Otherwise a power failure could persist the journal entry but
     // lose the new data, leaving neither version.
     let replaces_kept = std::mem::take(&mut pack.replaces_kept);
     let flush = |()| if replaces_kept { writes.disk.flush().map(drop) } else { Ok(()) };
     match pack.flush(&*writes.disk.device).and_then(flush) {
-        Ok(()) => writes.committer.submit_all(packed),
+        Ok(()) => writes.committer.submit_all(changes),
         Err(error) => {
-            for op in packed {
-                op.fail(writes.disk.io_error("writing small objects", clone_io_error(&error)));
+            for change in changes {
+                change.fail(writes.disk.io_error("writing small objects", clone_io_error(&error)));
             }
         }
     }
@@ -129,32 +136,33 @@ fn clone_io_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
-/// Serialises a small object into the write buffer `pack`, at the offset reserved by `held`.
+/// Serialises a small object into the write buffer `pack`, at the offset reserved by `space`.
 fn encode_into_pack(
     writes: &WriteSide,
     pack: &mut PackBuffer,
     content: ExtentContent,
-    held: &HeldSpace,
+    space: &HeldSpace,
 ) -> Result<Arc<Description>, CacheError> {
     let header = header(&content);
     let shape = header.small_shape();
-    let reservation = held.reservation;
-    let parts = ExtentOffsets {
+    let reservation = space.reservation;
+    let offsets = ExtentOffsets {
         body: reservation.offset + u64::from(shape.body_offset),
         trailer: reservation.offset + shape.trailer_offset,
         extent_len: shape.extent_len,
         is_stamped: true,
     };
-    let room = pack.reserve(&*writes.disk.device, reservation.offset, shape.extent_len);
-    room.and_then(|room| {
-        header.encode_into(room, reservation.seq, &shape).map_err(io::Error::other)?;
-        extent::put_body(room, &shape, &content.body, header.stamp());
-        Ok(())
-    })
-    .map_err(|source| writes.disk.io_error("packing a small object", source))?;
+    let destination = pack.reserve(&*writes.disk.device, reservation.offset, shape.extent_len);
+    destination
+        .and_then(|destination| {
+            header.encode_into(destination, reservation.seq, &shape).map_err(io::Error::other)?;
+            extent::put_body(destination, &shape, &content.body, header.stamp());
+            Ok(())
+        })
+        .map_err(|source| writes.disk.io_error("packing a small object", source))?;
     let version = Version { unit: reservation.offset / UNIT_BYTES, seq: reservation.seq };
     let ExtentContent { meta, annex, hash, generation, .. } = content;
-    Ok(Arc::new(Description::new(meta, hash, generation, version, parts, annex)))
+    Ok(Arc::new(Description::new(meta, hash, generation, version, offsets, annex)))
 }
 
 fn header(content: &ExtentContent) -> ExtentHeader<'_> {
@@ -166,13 +174,13 @@ fn header(content: &ExtentContent) -> ExtentHeader<'_> {
 pub(crate) struct PackBuffer {
     buffer: PooledBuffer,
     /// File offset of the buffer's first byte. Always a multiple of the block size.
-    base: u64,
+    base_offset: u64,
     /// Bytes in use.
     len: usize,
     /// Number of leading buffer bytes already written to disk, rounded down to whole blocks. The next write starts here.
-    written: usize,
+    written_bytes: usize,
     /// Whether some bytes are not on the device yet.
-    dirty: bool,
+    is_dirty: bool,
     /// Whether a buffered object replaces an eviction-exempt object. If so, the disk is flushed before the commit, so that a power failure
     /// cannot lose both versions.
     replaces_kept: bool,
@@ -183,10 +191,10 @@ impl PackBuffer {
     pub(crate) fn new(disk: &Disk, tail: Arc<PackTail>) -> io::Result<Self> {
         Ok(Self {
             buffer: disk.aligned_buffer(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
-            base: 0,
+            base_offset: 0,
             len: 0,
-            written: 0,
-            dirty: false,
+            written_bytes: 0,
+            is_dirty: false,
             replaces_kept: false,
             tail,
         })
@@ -201,49 +209,54 @@ impl PackBuffer {
         len: u64,
     ) -> io::Result<&mut [u8]> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
-        let adjacent = self.len > 0 && offset == self.base + self.len as u64;
-        if !adjacent || self.len + len > self.buffer.capacity() {
+        let is_adjacent = self.len > 0 && offset == self.base_offset + self.len as u64;
+        if !is_adjacent || self.len + len > self.buffer.capacity() {
             self.flush(device)?;
-            self.start_at(device, offset, adjacent)?;
+            self.start_at(device, offset, is_adjacent)?;
         }
         let start = self.len;
         self.len += len;
-        self.dirty = true;
-        let room = &mut self.buffer.as_mut_capacity()[start..start + len];
-        room.fill(0);
-        Ok(room)
+        self.is_dirty = true;
+        let destination = &mut self.buffer.as_mut_capacity()[start..start + len];
+        destination.fill(0);
+        Ok(destination)
     }
 
     /// Writes the blocks that are not on the device yet, the last one padded with zeros.
     pub(crate) fn flush(&mut self, device: &dyn Device) -> io::Result<()> {
         let end = self.len.next_multiple_of(BLOCK);
-        if !self.dirty {
+        if !self.is_dirty {
             return Ok(());
         }
         let buffer = self.buffer.as_mut_capacity();
         buffer[self.len..end].fill(0);
-        let write = || device.write_at(&buffer[self.written..end], self.base + self.written as u64);
-        self.tail.write(self.base + self.len as u64, write)?;
-        self.written = self.len / BLOCK * BLOCK;
-        self.dirty = false;
+        let write = || {
+            device.write_at(
+                &buffer[self.written_bytes..end],
+                self.base_offset + self.written_bytes as u64,
+            )
+        };
+        self.tail.write(self.base_offset + self.len as u64, write)?;
+        self.written_bytes = self.len / BLOCK * BLOCK;
+        self.is_dirty = false;
         Ok(())
     }
 
     /// Moves the buffer to file offset `offset`. Writes cover whole blocks, so the buffer must also hold the bytes from the start of the
-    /// block up to `offset`. If `offset` directly follows the buffered data (`adjacent`), the buffer already has those bytes. Otherwise
+    /// block up to `offset`. If `offset` directly follows the buffered data (`is_adjacent`), the buffer already has those bytes. Otherwise
     /// they are read from disk.
-    fn start_at(&mut self, device: &dyn Device, offset: u64, adjacent: bool) -> io::Result<()> {
-        let base = offset / BLOCK_BYTES * BLOCK_BYTES;
-        let shared = usize::try_from(offset - base).map_err(io::Error::other)?;
+    fn start_at(&mut self, device: &dyn Device, offset: u64, is_adjacent: bool) -> io::Result<()> {
+        let base_offset = offset / BLOCK_BYTES * BLOCK_BYTES;
+        let prefix_len = usize::try_from(offset - base_offset).map_err(io::Error::other)?;
         let buffer = self.buffer.as_mut_capacity();
-        if adjacent {
-            buffer.copy_within(self.len - shared..self.len, 0);
-        } else if shared > 0 {
-            device.read_at(&mut buffer[..BLOCK], base)?;
+        if is_adjacent {
+            buffer.copy_within(self.len - prefix_len..self.len, 0);
+        } else if prefix_len > 0 {
+            device.read_at(&mut buffer[..BLOCK], base_offset)?;
         }
-        self.base = base;
-        self.len = shared;
-        self.written = 0;
+        self.base_offset = base_offset;
+        self.len = prefix_len;
+        self.written_bytes = 0;
         Ok(())
     }
 }
@@ -285,7 +298,7 @@ mod tests {
             generation: 0,
             body,
             part: None,
-            renews: false,
+            is_renewal: false,
         })
     }
 
@@ -313,7 +326,7 @@ mod tests {
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
         let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
         let layout = &cache.engine().disk.layout;
-        device.block_writes(layout.journal[0]..layout.checkpoint[0]);
+        device.block_writes(layout.journal_offsets[0]..layout.checkpoint_offsets[0]);
         let body = "the body of the first object";
         let mut first = std::pin::pin!(cache.store("first", body.into()));
         assert!(first.as_mut().now_or_never().is_none());
@@ -340,7 +353,9 @@ mod tests {
         let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
         let writes = cache.engine().writes.clone();
         let (queue, receiver) = PackQueue::new();
-        device.block_writes(writes.disk.layout.journal[0]..writes.disk.layout.checkpoint[0]);
+        device.block_writes(
+            writes.disk.layout.journal_offsets[0]..writes.disk.layout.checkpoint_offsets[0],
+        );
         let store = queue.store(
             content(),
             ExpectedExtent::Any,
@@ -376,10 +391,10 @@ mod tests {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("one is free");
         let late = QueuedObject {
             content: content(),
-            current: ExpectedExtent::Any,
+            expected_extent: ExpectedExtent::Any,
             upload: writes.catalog.rules.begin_upload(7),
             claim: None,
-            since: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
+            queued_at: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
             reply,
             permit,
         };

@@ -80,22 +80,28 @@ impl PartWriter {
         generation: u64,
         progress: Arc<WriteProgress>,
     ) -> Result<Self, CacheError> {
-        let mut body = [0; 8];
-        getrandom::fill(&mut body)
+        let mut body_id = [0; 8];
+        getrandom::fill(&mut body_id)
             .map_err(|error| writes.disk.io_error("naming a body", std::io::Error::other(error)))?;
-        let divided = DividedBody {
-            body: u64::from_le_bytes(body),
+        let layout = DividedBody {
+            body_id: u64::from_le_bytes(body_id),
             part_bytes: part::choose_size(writes.disk.region_size()),
         };
-        let returns = writes.catalog.ghosts.take(owner);
-        let kind = if returns { SegmentClass::LargeMain } else { SegmentClass::LargeProbation };
+        let skips_probation = writes.catalog.ghosts.take(owner);
+        let kind =
+            if skips_probation { SegmentClass::LargeMain } else { SegmentClass::LargeProbation };
         let attributes = Bytes::copy_from_slice(&owner.to_le_bytes());
         let owner = HeaderAnnex { attributes, ..HeaderAnnex::default() };
-        let common =
-            Common { owner, generation, now_ms: writes.catalog.clock.now_ms(), divided, kind };
-        progress.body.get_or_init(|| divided.body);
+        let common = Common {
+            owner,
+            generation,
+            now_ms: writes.catalog.clock.now_ms(),
+            divided: layout,
+            kind,
+        };
+        progress.body_id.get_or_init(|| layout.body_id);
         Ok(Self {
-            windows: WindowKeeper::new(divided.body),
+            windows: WindowKeeper::new(layout.body_id),
             writes: writes.clone(),
             common,
             chunks: Vec::new(),
@@ -104,7 +110,7 @@ impl PartWriter {
             announced: None,
             parts: 0,
             placed: 0,
-            claim: writes.catalog.claims.begin(divided),
+            claim: writes.catalog.claims.begin(layout),
             share: None,
             lane: None,
             progress,
@@ -112,8 +118,8 @@ impl PartWriter {
     }
 
     /// Sets the length that the body will have, if it is known.
-    pub(crate) fn with_len(self, announced: Option<u64>) -> Self {
-        Self { announced, ..self }
+    pub(crate) fn with_len(self, announced_len: Option<u64>) -> Self {
+        Self { announced: announced_len, ..self }
     }
 
     /// If `is_kept` (the object is exempt from eviction), writes the body directly to the segments for kept objects, which saves moving it
@@ -137,50 +143,51 @@ impl PartWriter {
         self.write_part_if_full(0).await
     }
 
-    /// Starts writing one part of the body once enough bytes are buffered. The count includes `more` bytes that the caller is about to add.
+    /// Starts writing one part of the body once enough bytes are buffered. The count includes `extra_bytes` bytes that the caller is about to add.
     /// A body's last part may be longer than the others, so nothing is written while the bytes would still fit in a last part.
-    async fn write_part_if_full(&mut self, more: usize) -> Result<(), CacheError> {
-        if self.buffered_bytes_plus(more) <= self.common.divided.max_last_part_bytes() {
+    async fn write_part_if_full(&mut self, extra_bytes: usize) -> Result<(), CacheError> {
+        if self.buffered_bytes_plus(extra_bytes) <= self.common.divided.max_last_part_bytes() {
             return Ok(());
         }
         self.admit_part()?;
-        let whole = self.common.divided.part_bytes as usize / CHUNK_BYTES;
-        let chunks = self.chunks.drain(..whole).collect();
-        let sums: Vec<u32> = self.sums.drain(..whole).collect();
-        let (part, keep) = self.prepare_part(chunks, BodyTail::default(), &sums).await?;
-        self.start_write(part, keep).await
+        let chunks_per_part = self.common.divided.part_bytes as usize / CHUNK_BYTES;
+        let chunks = self.chunks.drain(..chunks_per_part).collect();
+        let checksums: Vec<u32> = self.sums.drain(..chunks_per_part).collect();
+        let (part, guard) = self.prepare_part(chunks, BodyTail::default(), &checksums).await?;
+        self.start_write(part, guard).await
     }
 
     /// Charges the next part of the body to the disk space budget for uploads in progress. Called for every part except the last. If the
     /// body is long and is being interleaved with other uploads, also gives it its own segments.
     fn admit_part(&mut self) -> Result<(), CacheError> {
         let writes = &self.writes;
-        let divided = self.common.divided;
-        let bytes = u64::from(divided.part_bytes);
+        let layout = self.common.divided;
+        let part_bytes = u64::from(layout.part_bytes);
         let now_ms = writes.catalog.clock.now_ms();
         let share = self.share.get_or_insert_with(|| {
-            let (budget, kept) = writes.budget_for(self.common.kind.is_kept());
-            budget.register(self.announced, now_ms, kept)
+            let (budget, kept_bytes) = writes.budget_for(self.common.kind.is_kept());
+            budget.register(self.announced, now_ms, kept_bytes)
         });
-        let len = self.announced.unwrap_or((self.parts + 1) * bytes);
-        if !share.grow(bytes, now_ms) {
+        let len = self.announced.unwrap_or((self.parts + 1) * part_bytes);
+        if !share.grow(part_bytes, now_ms) {
             return Err(writes.no_space_error(len));
         }
         // Open a lane (dedicated segments) only if other uploads are interleaving their parts with this one. A lone upload already has the
         // shared segment to itself.
-        let is_mixed = self.parts > 0 && writes.parts_placed.load(Ordering::Relaxed) != self.placed;
-        if self.lane.is_none() && is_mixed && divided.part_count(len) >= MIN_LANE_PARTS {
-            self.lane = Some(writes.catalog.segments.open_lane(divided.body));
+        let is_interleaved =
+            self.parts > 0 && writes.parts_placed.load(Ordering::Relaxed) != self.placed;
+        if self.lane.is_none() && is_interleaved && layout.part_count(len) >= MIN_LANE_PARTS {
+            self.lane = Some(writes.catalog.segments.open_lane(layout.body_id));
         }
         Ok(())
     }
 
     /// Writes the rest of the body. The body's parts are committed in batches, and the last batch is left to be committed with the object.
     /// Returns a guard that removes all parts when dropped, unless [`BodyClaim::disarm`] was called.
-    pub(crate) async fn finish(mut self, last: BodyTail) -> Result<BodyClaim, CacheError> {
-        self.write_part_if_full(last.len()).await?;
-        let (part, keep) = self.prepare_last_part(last).await?;
-        self.start_write(part, keep).await?;
+    pub(crate) async fn finish(mut self, tail: BodyTail) -> Result<BodyClaim, CacheError> {
+        self.write_part_if_full(tail.len()).await?;
+        let (part, guard) = self.prepare_last_part(tail).await?;
+        self.start_write(part, guard).await?;
         self.wait_for_write().await?;
         self.progress.finish();
         self.finish_claim().await
@@ -190,37 +197,37 @@ impl PartWriter {
     /// that part unwritten, so that the caller can batch the write with others.
     pub(crate) async fn finish_shared(
         mut self,
-        last: BodyTail,
+        tail: BodyTail,
     ) -> Result<(BodyClaim, Option<PendingPart>), CacheError> {
-        let gathered = self.buffered_bytes_plus(last.len());
+        let buffered_bytes = self.buffered_bytes_plus(tail.len());
         let max_len = MAX_SHARED_BYTES.min(self.common.divided.max_last_part_bytes());
-        if self.parts > 0 || gathered > max_len {
-            return Ok((self.finish(last).await?, None));
+        if self.parts > 0 || buffered_bytes > max_len {
+            return Ok((self.finish(tail).await?, None));
         }
         // Hold the I/O guard until the claim is finished, so that the eviction thread does not mistake this unwritten part for a written
         // one.
-        let (part, _keep) = self.prepare_last_part(last).await?;
+        let (part, _guard) = self.prepare_last_part(tail).await?;
         Ok((self.finish_claim().await?, Some(part)))
     }
 
-    /// The bytes of the collected chunks, plus `more`.
-    fn buffered_bytes_plus(&self, more: usize) -> u64 {
-        (self.chunks.len() * CHUNK_BYTES + more) as u64
+    /// The bytes of the collected chunks, plus `extra_bytes`.
+    fn buffered_bytes_plus(&self, extra_bytes: usize) -> u64 {
+        (self.chunks.len() * CHUNK_BYTES + extra_bytes) as u64
     }
 
     async fn prepare_last_part(
         &mut self,
-        last: BodyTail,
+        tail: BodyTail,
     ) -> Result<(PendingPart, IoGuard), CacheError> {
         let chunks = std::mem::take(&mut self.chunks);
-        let mut sums = std::mem::take(&mut self.sums);
-        if !last.is_empty() {
-            sums.push(crc32c(&last));
+        let mut checksums = std::mem::take(&mut self.sums);
+        if !tail.is_empty() {
+            checksums.push(crc32c(&tail));
         }
-        if let BodyTail::Shared(last) = &last {
-            self.windows.add(self.writes.disk.frames(), last, true);
+        if let BodyTail::Shared(tail) = &tail {
+            self.windows.add(self.writes.disk.frames(), tail, true);
         }
-        self.prepare_part(chunks, last, &sums).await
+        self.prepare_part(chunks, tail, &checksums).await
     }
 
     async fn finish_claim(self) -> Result<BodyClaim, CacheError> {
@@ -229,12 +236,12 @@ impl PartWriter {
         // Check that the parts that the eviction thread indexed early are still there. A full index or a damaged header may have dropped
         // one.
         if claim.unpinned().iter().any(|hash| writes.catalog.index.find(*hash).is_none()) {
-            return Err(writes.no_space_error(u64::from(claim.divided.part_bytes)));
+            return Err(writes.no_space_error(u64::from(claim.layout.part_bytes)));
         }
         self.mark_lane_newest(&claim);
-        let early = claim.close();
-        for some in early.chunks(PARTS_PER_BATCH) {
-            writes.committer.commit(IndexChange::Parts(some.to_vec()), None).await?;
+        let early_parts = claim.close();
+        for batch in early_parts.chunks(PARTS_PER_BATCH) {
+            writes.committer.commit(IndexChange::Parts(batch.to_vec()), None).await?;
         }
         Ok(claim)
     }
@@ -251,8 +258,8 @@ impl PartWriter {
     }
 
     async fn wait_for_write(&mut self) -> Result<(), CacheError> {
-        if let Some((under_way, part, body_bytes)) = self.under_way.take() {
-            under_way
+        if let Some((completion, part, body_bytes)) = self.under_way.take() {
+            completion
                 .await
                 .map_err(|source| self.writes.disk.io_error("writing an object", source))?;
             self.progress.add(part, body_bytes);
@@ -260,13 +267,17 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Starts writing a part, and then waits for the previous part's write. This order keeps the device busy. `keep` pins the part's disk
+    /// Starts writing a part, and then waits for the previous part's write. This order keeps the device busy. `guard` pins the part's disk
     /// space during the write.
-    async fn start_write(&mut self, pending: PendingPart, keep: IoGuard) -> Result<(), CacheError> {
+    async fn start_write(
+        &mut self,
+        pending: PendingPart,
+        guard: IoGuard,
+    ) -> Result<(), CacheError> {
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
-        let write = self.writes.disk.io.write(buffers, offset, keep);
+        let completion = self.writes.disk.io.write(buffers, offset, guard);
         self.wait_for_write().await?;
-        self.under_way = Some((write, part, body_bytes));
+        self.under_way = Some((completion, part, body_bytes));
         Ok(())
     }
 
@@ -276,10 +287,10 @@ impl PartWriter {
         &mut self,
         chunks: Vec<Bytes>,
         tail: BodyTail,
-        sums: &[u32],
+        checksums: &[u32],
     ) -> Result<(PendingPart, IoGuard), CacheError> {
         let writes = self.writes.clone();
-        let key = part::key(self.common.divided.body, self.parts);
+        let key = part::key(self.common.divided.body_id, self.parts);
         let meta = ObjectMeta {
             key: String::from_utf8_lossy(&key).into_owned(),
             len: (chunks.len() * CHUNK_BYTES + tail.len()) as u64,
@@ -296,19 +307,19 @@ impl PartWriter {
         let len = shape.extent_len;
         let align = writes.disk.align;
         let lane = self.lane.clone();
-        let held = writes.reserve(SpaceNeed { kind: self.common.kind, len, align, lane }).await?;
-        let reservation = held.reservation;
+        let space = writes.reserve(SpaceNeed { kind: self.common.kind, len, align, lane }).await?;
+        let reservation = space.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
-        let mut block = writes.disk.short_buffer(BLOCK)?;
-        block.as_mut_capacity().fill(0);
-        header.encode_into(block.as_mut_capacity(), reservation.seq, &shape).map_err(|error| {
-            writes.disk.io_error("encoding a header", std::io::Error::other(error))
-        })?;
-        block.set_len(BLOCK)?;
-        buffers.push(block.freeze());
+        let mut header_block = writes.disk.short_buffer(BLOCK)?;
+        header_block.as_mut_capacity().fill(0);
+        header.encode_into(header_block.as_mut_capacity(), reservation.seq, &shape).map_err(
+            |error| writes.disk.io_error("encoding a header", std::io::Error::other(error)),
+        )?;
+        header_block.set_len(BLOCK)?;
+        buffers.push(header_block.freeze());
         buffers.extend(chunks);
         tail.append_padded(
-            &extent::encode_trailer(sums, header.stamp()),
+            &extent::encode_trailer(checksums, header.stamp()),
             &writes.disk.memory.short,
             &mut buffers,
         )?;
@@ -316,14 +327,14 @@ impl PartWriter {
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
         let location = location.with_role(ExtentRole::Part);
         let mut claim = self.claim.lock().await;
-        let keep =
-            claim.as_mut().ok_or(CacheError::Closed)?.add(NewPart { hash, location, units }, held);
+        let guard =
+            claim.as_mut().ok_or(CacheError::Closed)?.add(NewPart { hash, location, units }, space);
         self.parts += 1;
         self.placed = writes.parts_placed.fetch_add(1, Ordering::Relaxed) + 1;
         let part = WrittenPart { hash, location, seq: reservation.seq };
         let offset = reservation.offset;
         let progress = self.progress.clone();
-        Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))
+        Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, guard))
     }
 }
 

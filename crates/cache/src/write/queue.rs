@@ -19,11 +19,11 @@ use crate::write::pending::PendingPart;
 pub(crate) struct QueuedObject {
     /// The metadata and body to write. Boxed, so that moving the object between queues is cheap.
     pub(crate) content: Box<ExtentContent>,
-    pub(crate) current: ExpectedExtent,
+    pub(crate) expected_extent: ExpectedExtent,
     pub(crate) upload: UploadTicket,
     pub(crate) claim: Option<BodyClaim>,
     /// When the object was queued. Time spent in the queue counts towards the timeout for finding space.
-    pub(super) since: Instant,
+    pub(super) queued_at: Instant,
     pub(super) reply: CommitReply,
     /// The permit that bounds the queue's length. It is stored here instead of with the caller, so that a cancelled store still counts
     /// until it is committed.
@@ -43,7 +43,7 @@ pub(crate) struct ExtentContent {
     /// `body` is empty.
     pub(crate) part: Option<PendingPart>,
     /// Whether this write only replaces the metadata of a stored object.
-    pub(crate) renews: bool,
+    pub(crate) is_renewal: bool,
 }
 
 impl ExtentContent {
@@ -72,22 +72,23 @@ impl PackQueue {
     }
 
     /// Queues a small object for writing, and waits until it is committed. The commit applies only if the key's index entry still matches
-    /// `current`. If `is_urgent`, the writer thread does not wait for a larger batch.
+    /// `expected_extent`. If `is_urgent`, the writer thread does not wait for a larger batch.
     pub(crate) async fn store(
         &self,
         content: Box<ExtentContent>,
-        current: ExpectedExtent,
+        expected_extent: ExpectedExtent,
         upload: UploadTicket,
         claim: Option<BodyClaim>,
         is_urgent: bool,
     ) -> Result<CommitOutcome, CacheError> {
-        let since = Instant::now();
+        let queued_at = Instant::now();
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
-        let (reply, answer) = oneshot::channel();
-        let needle = QueuedObject { content, current, upload, claim, since, reply, permit };
-        self.sender.send_with_urgency(needle, is_urgent).map_err(|_| CacheError::Closed)?;
-        answer.await.map_err(|_| CacheError::Closed)?
+        let (reply, receiver) = oneshot::channel();
+        let object =
+            QueuedObject { content, expected_extent, upload, claim, queued_at, reply, permit };
+        self.sender.send_with_urgency(object, is_urgent).map_err(|_| CacheError::Closed)?;
+        receiver.await.map_err(|_| CacheError::Closed)?
     }
 
     /// Makes the writer thread write the queued objects now, instead of waiting for a larger batch.

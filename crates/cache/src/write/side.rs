@@ -30,10 +30,10 @@ pub(crate) struct WriteSide {
     /// Number of parts allocated by all uploads. An upload uses it to detect that other uploads are interleaved with it.
     pub(crate) parts_placed: AtomicU64,
     /// The default time to live for objects. Zero means no expiry.
-    pub(crate) ttl: Duration,
+    pub(crate) default_ttl: Duration,
     pub(crate) max_object: u64,
     /// The upper bound for the `max_object` setting.
-    pub(crate) largest_possible: u64,
+    pub(crate) max_storable_bytes: u64,
     /// How long a writer waits for space.
     pub(crate) pin_wait: Duration,
 }
@@ -43,25 +43,25 @@ impl WriteSide {
     pub(crate) async fn reserve(&self, need: SpaceNeed) -> Result<HeldSpace, CacheError> {
         let len = need.len;
         match self.reserve_or_enqueue(self.pin_wait, need)? {
-            Ok(held) => Ok(held),
-            Err(asked) => match tokio::time::timeout(self.pin_wait, asked).await {
-                Ok(Ok(held)) => Ok(held),
+            Ok(space) => Ok(space),
+            Err(receiver) => match tokio::time::timeout(self.pin_wait, receiver).await {
+                Ok(Ok(space)) => Ok(space),
                 _ => Err(self.no_space_error(len)),
             },
         }
     }
 
-    /// Reserves `len` bytes of disk space. If none is free, blocks for up to `at_most` while eviction frees some.
+    /// Reserves `len` bytes of disk space. If none is free, blocks for up to `timeout` while eviction frees some.
     pub(crate) fn reserve_blocking(
         &self,
-        at_most: Duration,
+        timeout: Duration,
         kind: SegmentClass,
         len: u64,
         align: u64,
     ) -> Result<HeldSpace, CacheError> {
-        match self.reserve_or_enqueue(at_most, SpaceNeed::shared(kind, len, align))? {
-            Ok(held) => Ok(held),
-            Err(asked) => asked.blocking_recv().map_err(|_| self.no_space_error(len)),
+        match self.reserve_or_enqueue(timeout, SpaceNeed::shared(kind, len, align))? {
+            Ok(space) => Ok(space),
+            Err(receiver) => receiver.blocking_recv().map_err(|_| self.no_space_error(len)),
         }
     }
 
@@ -69,26 +69,28 @@ impl WriteSide {
     /// the inner `Err`.
     fn reserve_or_enqueue(
         &self,
-        at_most: Duration,
+        timeout: Duration,
         need: SpaceNeed,
     ) -> Result<Result<HeldSpace, oneshot::Receiver<HeldSpace>>, CacheError> {
         let segments = &self.catalog.segments;
-        let now = segments.demand.is_empty().then(|| segments.try_allocate(&need)).flatten();
-        if let Some(held) = now {
+        let free_space = segments.demand.is_empty().then(|| segments.try_allocate(&need)).flatten();
+        if let Some(space) = free_space {
             self.catalog.free_ahead_if_low();
-            return Ok(Ok(held));
+            return Ok(Ok(space));
         }
         let len = need.len;
-        let asked = segments.demand.enqueue(at_most, need);
-        asked.map(Err).ok_or_else(|| self.no_space_error(len))
+        let receiver = segments.demand.enqueue(timeout, need);
+        receiver.map(Err).ok_or_else(|| self.no_space_error(len))
     }
 
     /// Rejects a multi-part body of `len` bytes up front if the uploads in progress leave no room for it.
     pub(super) fn check_budget(&self, len: u64, is_kept: bool) -> Result<(), CacheError> {
-        let divided =
-            DividedBody { body: 0, part_bytes: part::choose_size(self.disk.layout.region_size) };
-        let (budget, kept) = self.budget_for(is_kept);
-        if divided.part_count(len) == 1 || budget.has_room(len, self.catalog.clock.now_ms(), kept) {
+        let layout =
+            DividedBody { body_id: 0, part_bytes: part::choose_size(self.disk.layout.region_size) };
+        let (budget, kept_bytes) = self.budget_for(is_kept);
+        if layout.part_count(len) == 1
+            || budget.has_room(len, self.catalog.clock.now_ms(), kept_bytes)
+        {
             return Ok(());
         }
         Err(self.no_space_error(len))
@@ -108,7 +110,7 @@ impl WriteSide {
     /// Computes the expiry time as `now_ms + ttl`, using the cache's default if `ttl` is `None`. Returns `None` if the object never
     /// expires.
     pub(crate) fn expires_ms(&self, now_ms: u64, ttl: Option<Duration>) -> Option<u64> {
-        let lifetime = ttl.or((!self.ttl.is_zero()).then_some(self.ttl))?;
+        let lifetime = ttl.or((!self.default_ttl.is_zero()).then_some(self.default_ttl))?;
         let millis = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
         Some(now_ms.saturating_add(millis).max(1))
     }

@@ -49,26 +49,26 @@ impl BodyTail {
         pool: &LargeBufferPool,
         buffers: &mut Vec<Bytes>,
     ) -> Result<(), CacheError> {
-        let mut last = match self {
+        let mut last_buffer = match self {
             Self::Own(buffer) => buffer,
             Self::Shared(mut blocks) => {
-                let rest = blocks.split_off(blocks.len() / BLOCK * BLOCK);
+                let partial_block = blocks.split_off(blocks.len() / BLOCK * BLOCK);
                 buffers.extend(Some(blocks).filter(|blocks| !blocks.is_empty()));
-                let mut last = pool.acquire(BLOCK)?;
-                last.fill_from(&rest, Reason::Ingest);
-                last
+                let mut last_buffer = pool.acquire(BLOCK)?;
+                last_buffer.fill_from(&partial_block, Reason::Ingest);
+                last_buffer
             }
         };
-        let taken = last.fill_from(trailer, Reason::Checksums);
-        if taken < trailer.len() {
-            let mut next = pool.acquire(trailer.len() - taken)?;
-            next.fill_from(&trailer[taken..], Reason::Checksums);
-            buffers.push(std::mem::replace(&mut last, next).freeze());
+        let copied_bytes = last_buffer.fill_from(trailer, Reason::Checksums);
+        if copied_bytes < trailer.len() {
+            let mut next_buffer = pool.acquire(trailer.len() - copied_bytes)?;
+            next_buffer.fill_from(&trailer[copied_bytes..], Reason::Checksums);
+            buffers.push(std::mem::replace(&mut last_buffer, next_buffer).freeze());
         }
-        let filled = last.len();
-        last.set_len(filled.next_multiple_of(BLOCK))?;
-        last[filled..].fill(0);
-        buffers.push(last.freeze());
+        let filled_len = last_buffer.len();
+        last_buffer.set_len(filled_len.next_multiple_of(BLOCK))?;
+        last_buffer[filled_len..].fill(0);
+        buffers.push(last_buffer.freeze());
         Ok(())
     }
 }

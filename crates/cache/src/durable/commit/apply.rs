@@ -17,34 +17,34 @@ impl DurableState {
         match change {
             IndexChange::Insert { description, upload, claim, renews, .. } => {
                 // Insert the body parts first, so that a reader that finds the object also finds all its parts.
-                let mut displaced = self.insert_parts(claim.iter().flat_map(BodyClaim::last));
-                let mut is_displaced = false;
+                let mut rejected_hashes = self.insert_parts(claim.iter().flat_map(BodyClaim::last));
+                let mut is_rejected = false;
                 let location = description.location();
                 // An overwritten key inherits its use count. A new key starts at 1 if it was recently evicted (has a ghost entry). For a
                 // multi-part body, the ghost entry was consumed earlier.
-                let marks = previous.map_or_else(
+                let use_count = previous.map_or_else(
                     || u64::from(self.catalog.ghosts.take(description.hash)),
                     Location::freq,
                 );
-                match self.insert_entry(description.hash, location.with_freq(marks)) {
+                match self.insert_entry(description.hash, location.with_freq(use_count)) {
                     // Undo the metadata update: the object was evicted after the change was accepted, and its body is being removed.
                     Ok(None) if renews => {
                         self.catalog
                             .subtract_live_bytes(self.catalog.index.remove(description.hash));
-                        is_displaced = true;
+                        is_rejected = true;
                     }
-                    Ok(was) => {
+                    Ok(old_location) => {
                         claim.into_iter().for_each(BodyClaim::disarm);
                         // Free the replaced object's body parts, unless this is a metadata update that still uses them.
-                        was.filter(|_| !renews)
-                            .into_iter()
-                            .for_each(|was| self.catalog.queue_orphaned_parts(was));
+                        old_location.filter(|_| !renews).into_iter().for_each(|old_location| {
+                            self.catalog.queue_orphaned_parts(old_location);
+                        });
                     }
-                    Err(IndexFull) => is_displaced = true,
+                    Err(IndexFull) => is_rejected = true,
                 }
-                displaced.extend(is_displaced.then_some(description.hash));
+                rejected_hashes.extend(is_rejected.then_some(description.hash));
                 self.catalog.counters.stores.add(u64::from(!renews));
-                if !renews || upload.retags {
+                if !renews || upload.changes_tags {
                     self.keys.add(
                         &description.meta.key,
                         description.meta.tags.iter().map(String::as_str),
@@ -54,14 +54,14 @@ impl DurableState {
                 // Do not report the store if a purge already covers it, because observers have been notified of that purge.
                 if !renews && !self.catalog.rules.is_purged(&description) {
                     self.catalog.observer.stored(&description.meta.key, &description.meta);
-                    if is_displaced {
+                    if is_rejected {
                         self.catalog.observer.removed(&description.meta.key, Removal::Evicted);
                     }
                 }
                 self.catalog.descriptions.insert(description);
                 // Unregister the upload only now that the object is in the index, where a purge's cleanup will find it.
                 drop(upload);
-                displaced
+                rejected_hashes
             }
             IndexChange::Parts(parts) => self.insert_parts(&parts),
             IndexChange::Move { hash, to, .. } => match self.insert_entry(hash, to) {
@@ -73,9 +73,9 @@ impl DurableState {
                 }
                 Err(IndexFull) => vec![hash],
             },
-            IndexChange::Remove { hash, why, .. } => {
+            IndexChange::Remove { hash, why: cause, .. } => {
                 self.catalog.release_replaced(self.catalog.index.remove(hash));
-                self.report_removal(why, previous.is_some());
+                self.report_removal(cause, previous.is_some());
                 Vec::new()
             }
             IndexChange::DropParts(hashes) => {
@@ -86,10 +86,10 @@ impl DurableState {
             }
             IndexChange::Free { .. } => Vec::new(),
             IndexChange::Purge { rule, tally } => {
-                let what = (!tally.is_repeat).then(|| Purge::from_scope(&rule.scope));
+                let purge = (!tally.is_retry).then(|| Purge::from_scope(&rule.scope));
                 self.catalog.rules.apply(rule, tally);
-                if let Some(what) = what {
-                    self.catalog.observer.purged(&what);
+                if let Some(purge) = purge {
+                    self.catalog.observer.purged(&purge);
                 }
                 Vec::new()
             }
@@ -98,22 +98,22 @@ impl DurableState {
 
     /// Inserts parts of a large body into the index. Returns the key hashes of the parts that did not fit.
     fn insert_parts<'a>(&self, parts: impl IntoIterator<Item = &'a NewPart>) -> Vec<u64> {
-        let place = |part: &NewPart| {
+        let try_insert = |part: &NewPart| {
             self.insert_entry(part.hash, part.location).err().map(|IndexFull| part.hash)
         };
-        parts.into_iter().filter_map(place).collect()
+        parts.into_iter().filter_map(try_insert).collect()
     }
 
-    /// Counts a removal and reports it to the cache's event listener. The cause `why` determines which counter and event apply, if any.
-    /// `found` is true if the key was in the index.
-    fn report_removal(&self, why: RemovalCause, found: bool) {
-        match why {
+    /// Counts a removal and reports it to the cache's event listener. The cause `cause` determines which counter and event apply, if any.
+    /// `was_indexed` is true if the key was in the index.
+    fn report_removal(&self, cause: RemovalCause, was_indexed: bool) {
+        match cause {
             RemovalCause::Swept => {}
             RemovalCause::Discarded | RemovalCause::Overdue => {
-                self.catalog.counters.removes.add(u64::from(found));
+                self.catalog.counters.removes.add(u64::from(was_indexed));
             }
             RemovalCause::Removed { key, live } => {
-                if live && found {
+                if live && was_indexed {
                     self.catalog.counters.removes.add(1);
                     self.catalog.observer.removed(&key, Removal::Removed);
                 }
@@ -123,7 +123,7 @@ impl DurableState {
                 self.catalog.observer.removed(&key, Removal::Evicted);
             }
             RemovalCause::Purged { key, live } => {
-                self.catalog.counters.purged.add(u64::from(live && found));
+                self.catalog.counters.purged.add(u64::from(live && was_indexed));
                 self.catalog.observer.purged(&Purge::Key(key));
             }
         }
@@ -134,9 +134,9 @@ impl DurableState {
     fn insert_entry(&self, hash: u64, location: Location) -> Result<Option<Location>, IndexFull> {
         let has_room = self.catalog.index.len() < self.catalog.max_entries
             || self.catalog.index.find(hash).is_some();
-        let entered =
+        let insert_result =
             if has_room { self.catalog.index.insert(hash, location) } else { Err(IndexFull) };
-        let previous = entered.inspect_err(|IndexFull| {
+        let previous = insert_result.inspect_err(|IndexFull| {
             self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
             self.catalog.counters.evictions.add(1);
             self.catalog.counters.index_evictions.add(1);

@@ -57,7 +57,7 @@ pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
     // Before exiting, overwrite the journal blocks of failed batches and retry failed purges. Recovery would otherwise replay the failed
     // changes, or miss the purges.
     let rules = &durable.catalog.rules;
-    while durable.committer.journal.head() < writer.written_below || rules.has_overdue() {
+    while durable.committer.journal.head() < writer.written_end || rules.has_overdue() {
         let overdue = rules.count_overdue();
         commit_batch(durable, &mut writer, Vec::new(), rules.next_overdue());
         if rules.count_overdue() >= overdue {
@@ -70,59 +70,62 @@ fn commit_batch(
     durable: &DurableState,
     writer: &mut JournalWriter,
     batch: Vec<QueuedChange>,
-    mut overdue: Vec<PurgeTarget>,
+    mut overdue_purges: Vec<PurgeTarget>,
 ) {
     // Collect the newly opened segments after receiving the batch, so that every segment that the batch refers to is journaled first.
-    let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
-    let mut decided =
-        Decided { records: opens.iter().map(segment_open_record).collect(), ..Decided::default() };
+    let opened_segments =
+        std::mem::take(&mut durable.catalog.segments.space.lock().pending_openings);
+    let mut plan = Decided {
+        records: opened_segments.iter().map(segment_open_record).collect(),
+        ..Decided::default()
+    };
     // Limit the pending removals. They accumulate while journal writes fail, and must still fit into the journal.
-    if writer.displaced.len() < MAX_UNFLUSHED {
-        writer.displaced.extend(durable.catalog.dropped.take());
+    if writer.pending_removals.len() < MAX_UNFLUSHED {
+        writer.pending_removals.extend(durable.catalog.dropped_entries.take());
     }
     // Do not journal a removal for a key that is back in the index, because it was stored again after being dropped.
-    writer.displaced.retain(|hash| durable.catalog.index.find(*hash).is_none());
-    decided
-        .records
-        .extend(writer.displaced.iter().map(|hash| JournalRecord::Remove { hash: *hash }));
-    writer.unflushed.extend(writer.displaced.iter().copied());
-    decided.sync = writer.unflushed.len() > MAX_UNFLUSHED;
-    for op in batch {
-        decided.add(durable, op, &mut writer.unflushed);
+    writer.pending_removals.retain(|hash| durable.catalog.index.find(*hash).is_none());
+    plan.records
+        .extend(writer.pending_removals.iter().map(|hash| JournalRecord::Remove { hash: *hash }));
+    writer.unflushed_hashes.extend(writer.pending_removals.iter().copied());
+    plan.needs_flush = writer.unflushed_hashes.len() > MAX_UNFLUSHED;
+    for queued in batch {
+        plan.add(durable, queued, &mut writer.unflushed_hashes);
     }
     // Add retries last. A retry never notifies observers, so if it removed the object before the original request did, the removal would go
     // unreported.
-    overdue.retain(|target| decided.add_purge_retry(durable, target, &mut writer.unflushed));
-    let head = match writer.write(durable, &decided) {
+    overdue_purges
+        .retain(|target| plan.add_purge_retry(durable, target, &mut writer.unflushed_hashes));
+    let head = match writer.write(durable, &plan) {
         Ok(head) => head,
         Err(error) => {
-            durable.catalog.segments.space.lock().opens.splice(0..0, opens);
-            return fail_batch(durable, decided, &error);
+            durable.catalog.segments.space.lock().pending_openings.splice(0..0, opened_segments);
+            return fail_batch(durable, plan, &error);
         }
     };
-    writer.displaced.clear();
-    let mut answers = decided.rejected;
-    for (op, previous) in decided.accepted {
-        answers.push((op.reply, op.change.outcome(true, previous)));
-        writer.displaced.extend(durable.apply(op.change, previous));
-        drop(op.held);
+    writer.pending_removals.clear();
+    let mut replies = plan.rejected;
+    for (queued, previous) in plan.accepted {
+        replies.push((queued.reply, queued.change.outcome(true, previous)));
+        writer.pending_removals.extend(durable.apply(queued.change, previous));
+        drop(queued.held_space);
     }
-    durable.catalog.rules.remove_overdue(&overdue);
+    durable.catalog.rules.remove_overdue(&overdue_purges);
     // Advance the journal position only after the batch is applied. A checkpoint assumes that the index has all changes before that
     // position.
     durable.committer.journal.mark_applied_below(head);
-    if answers.iter().any(|(_, committed)| committed.version.is_some()) {
+    if replies.iter().any(|(_, outcome)| outcome.version.is_some()) {
         durable.catalog.free_ahead_if_low();
     }
-    for (reply, committed) in answers {
-        send_reply(reply, Ok(committed));
+    for (reply, outcome) in replies {
+        send_reply(reply, Ok(outcome));
     }
 }
 
-fn fail_batch(durable: &DurableState, decided: Decided, error: &io::Error) {
+fn fail_batch(durable: &DurableState, plan: Decided, error: &io::Error) {
     tracing::error!(%error, "the journal could not be written; the changes are refused");
-    let accepted = decided.accepted.into_iter().map(|(op, _)| op.reply);
-    for reply in accepted.chain(decided.rejected.into_iter().map(|(reply, _)| reply)) {
+    let accepted = plan.accepted.into_iter().map(|(queued, _)| queued.reply);
+    for reply in accepted.chain(plan.rejected.into_iter().map(|(reply, _)| reply)) {
         let source = io::Error::new(error.kind(), error.to_string());
         send_reply(reply, Err(durable.disk.io_error("writing the journal", source)));
     }
@@ -144,41 +147,46 @@ struct Decided {
     records: Vec<JournalRecord>,
     overlay: HashMap<u64, Option<Location>>,
     /// The encoded size in bytes of each purge rule accepted in this batch. Used to check whether another rule still fits.
-    purges: Vec<usize>,
-    sync: bool,
+    purge_rule_lens: Vec<usize>,
+    needs_flush: bool,
 }
 
 impl Decided {
-    fn add(&mut self, durable: &DurableState, mut op: QueuedChange, unflushed: &mut HashSet<u64>) {
-        let now = |overlay: &HashMap<u64, Option<Location>>, hash: u64| {
+    fn add(
+        &mut self,
+        durable: &DurableState,
+        mut queued: QueuedChange,
+        unflushed: &mut HashSet<u64>,
+    ) {
+        let current_location = |overlay: &HashMap<u64, Option<Location>>, hash: u64| {
             overlay.get(&hash).copied().unwrap_or_else(|| durable.catalog.index.find(hash))
         };
-        let (record, previous, applied) = match &mut op.change {
+        let (record, previous, is_accepted) = match &mut queued.change {
             IndexChange::Parts(parts) => {
                 self.add_parts(parts);
-                return self.accepted.push((op, None));
+                return self.accepted.push((queued, None));
             }
             IndexChange::DropParts(hashes) => {
-                hashes.retain(|hash| now(&self.overlay, *hash).is_some());
+                hashes.retain(|hash| current_location(&self.overlay, *hash).is_some());
                 for hash in hashes {
                     self.overlay.insert(*hash, None);
                     self.records.push(JournalRecord::Remove { hash: *hash });
                 }
-                return self.accepted.push((op, None));
+                return self.accepted.push((queued, None));
             }
-            IndexChange::Insert { description, current, upload, claim, renews } => {
+            IndexChange::Insert { description, current: expected, upload, claim, renews } => {
                 let hash = description.hash;
                 let location = description.location();
-                let previous = now(&self.overlay, hash);
-                let may_escape =
-                    upload.retags && (upload.overlaps_purge_rule() || !self.purges.is_empty());
-                let applied = matches_expected(*current, previous) && !may_escape;
-                if applied && upload.is_purged() {
+                let previous = current_location(&self.overlay, hash);
+                let may_escape_purge = upload.changes_tags
+                    && (upload.overlaps_purge_rule() || !self.purge_rule_lens.is_empty());
+                let is_accepted = matches_expected(*expected, previous) && !may_escape_purge;
+                if is_accepted && upload.is_purged() {
                     // The key was purged during the upload. Report success without inserting, as if the object had been stored and then
                     // purged.
-                    return self.rejected.push((op.reply, op.change.outcome(true, None)));
+                    return self.rejected.push((queued.reply, queued.change.outcome(true, None)));
                 }
-                if applied {
+                if is_accepted {
                     // Journal the body parts before the object, so that a crash cannot leave an object without its parts.
                     self.add_parts(claim.as_ref().map_or(&[][..], BodyClaim::last));
                     self.overlay.insert(hash, Some(location));
@@ -186,71 +194,72 @@ impl Decided {
                     if *renews {
                         unflushed.insert(hash);
                     } else {
-                        self.sync |= previous.is_some()
+                        self.needs_flush |= previous.is_some()
                             || unflushed.contains(&hash)
-                            || durable.catalog.dropped.may_have(hash);
+                            || durable.catalog.dropped_entries.may_have(hash);
                     }
                 }
                 (
                     JournalRecord::Insert { hash, location, extent_units: description.units() },
                     previous,
-                    applied,
+                    is_accepted,
                 )
             }
             IndexChange::Move { hash, from, to, units } => {
-                let previous = now(&self.overlay, *hash);
+                let previous = current_location(&self.overlay, *hash);
                 // Reject the move if a failed removal of this object awaits a retry. The retry targets the old location, and would miss the
                 // moved object.
-                let applied = previous.is_some_and(|p| p.is_same_extent(*from))
+                let is_accepted = previous.is_some_and(|p| p.is_same_extent(*from))
                     && !durable.catalog.rules.is_removal_overdue_at(*hash, *from);
-                if applied {
+                if is_accepted {
                     self.overlay.insert(*hash, Some(*to));
                 }
                 (
                     JournalRecord::Move { hash: *hash, from: *from, to: *to, extent_units: *units },
                     previous,
-                    applied,
+                    is_accepted,
                 )
             }
-            IndexChange::Remove { hash, current, why } => {
-                let previous = now(&self.overlay, *hash);
-                let applied = matches_expected(*current, previous);
-                if applied {
+            IndexChange::Remove { hash, current: expected, why: cause } => {
+                let previous = current_location(&self.overlay, *hash);
+                let is_accepted = matches_expected(*expected, previous);
+                if is_accepted {
                     self.overlay.insert(*hash, None);
-                    self.sync |= !matches!(
-                        why,
+                    self.needs_flush |= !matches!(
+                        cause,
                         RemovalCause::Swept
                             | RemovalCause::Discarded
                             | RemovalCause::Evicted { .. }
                     );
                     unflushed.extend(previous.map(|_| *hash));
-                    if matches!(why, RemovalCause::Purged { .. }) {
+                    if matches!(cause, RemovalCause::Purged { .. }) {
                         // A purge also applies to uploads of this key that are in progress, so keep them out of the index.
                         durable.catalog.rules.purge_uploads(*hash);
                     }
                 }
                 // Journal the removal even if the key is not in the index, because a crash could otherwise bring back an evicted object.
-                (JournalRecord::Remove { hash: *hash }, previous, applied)
+                (JournalRecord::Remove { hash: *hash }, previous, is_accepted)
             }
             IndexChange::Free { seq, first } => {
-                self.sync = true;
+                self.needs_flush = true;
                 (JournalRecord::SegmentFree { seq: *seq, first_region: *first }, None, true)
             }
             IndexChange::Purge { rule, .. } => {
-                let fits = durable.catalog.rules.fits(rule, &self.purges);
+                let fits = durable.catalog.rules.fits(rule, &self.purge_rule_lens);
                 if fits {
-                    self.purges.push(rule.encoded_len());
-                    self.sync = true;
-                    rule.generation = durable.catalog.rules.generation() + self.purges.len() as u64;
+                    self.purge_rule_lens.push(rule.encoded_len());
+                    self.needs_flush = true;
+                    rule.generation =
+                        durable.catalog.rules.generation() + self.purge_rule_lens.len() as u64;
                 }
                 (JournalRecord::Purge(rule.clone()), None, fits)
             }
         };
-        if applied {
+        if is_accepted {
             self.records.push(record);
-            self.accepted.push((op, previous));
+            self.accepted.push((queued, previous));
         } else {
-            self.rejected.push((op.reply, op.change.outcome(false, previous)));
+            self.rejected.push((queued.reply, queued.change.outcome(false, previous)));
         }
     }
 
@@ -264,18 +273,19 @@ impl Decided {
     ) -> bool {
         let change = match target.clone() {
             PurgeTarget::Key { hash, only_at } => {
-                let current =
-                    only_at.map_or(ExpectedExtent::Any, |at| ExpectedExtent::Is(Some(at)));
-                IndexChange::Remove { hash, current, why: RemovalCause::Overdue }
+                let expected = only_at
+                    .map_or(ExpectedExtent::Any, |location| ExpectedExtent::Is(Some(location)));
+                IndexChange::Remove { hash, current: expected, why: RemovalCause::Overdue }
             }
             PurgeTarget::Scope(scope) => {
-                let tally = Arc::new(PurgeTally { is_repeat: true, ..PurgeTally::default() });
+                let tally = Arc::new(PurgeTally { is_retry: true, ..PurgeTally::default() });
                 IndexChange::Purge { rule: PurgeRule { generation: 0, scope }, tally }
             }
         };
-        let purges = self.purges.len();
+        let purge_count = self.purge_rule_lens.len();
         self.add(durable, QueuedChange::without_reply(change), unflushed);
-        let is_added = matches!(target, PurgeTarget::Key { .. }) || self.purges.len() > purges;
+        let is_added =
+            matches!(target, PurgeTarget::Key { .. }) || self.purge_rule_lens.len() > purge_count;
         if !is_added && !durable.catalog.rules.swept_generations().is_empty() {
             durable.committer.journal.request_checkpoint();
         }
@@ -290,20 +300,20 @@ impl Decided {
     }
 }
 
-fn matches_expected(current: ExpectedExtent, previous: Option<Location>) -> bool {
-    match (current, previous) {
+fn matches_expected(precondition: ExpectedExtent, previous: Option<Location>) -> bool {
+    match (precondition, previous) {
         (ExpectedExtent::Any, _) | (ExpectedExtent::Is(None), None) => true,
         (ExpectedExtent::Is(Some(expected)), Some(actual)) => expected.is_same_extent(actual),
         (ExpectedExtent::Is(_), _) => false,
     }
 }
 
-fn segment_open_record(opened: &SegmentOpening) -> JournalRecord {
+fn segment_open_record(opening: &SegmentOpening) -> JournalRecord {
     JournalRecord::SegmentOpen {
-        seq: opened.seq,
-        first_region: opened.first,
-        regions: opened.regions,
-        class: opened.kind.code(),
+        seq: opening.seq,
+        first_region: opening.first_region,
+        regions: opening.region_count,
+        class: opening.kind.code(),
     }
 }
 
@@ -312,17 +322,17 @@ struct JournalWriter {
     block: straightway_buffer::PooledBuffer,
     /// The number of the last journal block known to be flushed. It is recorded in each new block, so that recovery can detect the loss of
     /// a flushed block and start with an empty cache.
-    synced: u64,
+    last_flushed_block: u64,
     /// The disk's count of failed flushes at the last successful journal write. A higher count later means that journal blocks may have
     /// been lost. `None` at startup and after an error, which makes the next write flush the disk first.
     failed_flushes: Option<u64>,
     /// One past the highest journal block that this writer has tried to write. If this is beyond the journal's write position, the blocks
     /// in between belong to a failed batch and must be overwritten.
-    written_below: u64,
+    written_end: u64,
     /// The key hashes of entries that did not fit into the index or were dropped from it, and whose removal is not journaled yet.
-    displaced: Vec<u64>,
+    pending_removals: Vec<u64>,
     /// The hashes of keys whose removal or metadata update is in the journal, but not flushed yet.
-    unflushed: HashSet<u64>,
+    unflushed_hashes: HashSet<u64>,
 }
 
 impl JournalWriter {
@@ -330,11 +340,11 @@ impl JournalWriter {
         let block = durable.disk.journal_block()?;
         Ok(Self {
             block,
-            synced: 0,
+            last_flushed_block: 0,
             failed_flushes: None,
-            written_below: 0,
-            displaced: Vec::new(),
-            unflushed: HashSet::new(),
+            written_end: 0,
+            pending_removals: Vec::new(),
+            unflushed_hashes: HashSet::new(),
         })
     }
 
@@ -342,45 +352,49 @@ impl JournalWriter {
     ///
     /// Also overwrites all blocks left by a failed batch, with empty blocks if necessary. Recovery would otherwise replay them after the
     /// new records.
-    fn write(&mut self, durable: &DurableState, decided: &Decided) -> io::Result<u64> {
+    fn write(&mut self, durable: &DurableState, plan: &Decided) -> io::Result<u64> {
         let journal = &durable.committer.journal;
-        let ring = u64::from(durable.disk.layout.journal_blocks);
+        let ring_blocks = u64::from(durable.disk.layout.journal_blocks);
         let mut head = journal.head();
-        let mut records = decided.records.iter().peekable();
-        let mut written = 0;
-        let replaces_refused = head < self.written_below;
-        if records.peek().is_none() && !replaces_refused {
+        let mut records = plan.records.iter().peekable();
+        let mut written_blocks = 0;
+        let overwrites_failed = head < self.written_end;
+        if records.peek().is_none() && !overwrites_failed {
             return Ok(head);
         }
-        let known = self.failed_flushes.take();
-        let failed_flushes = if let Some(known) = known {
-            known
+        let last_failure_count = self.failed_flushes.take();
+        let failed_flushes = if let Some(last_failure_count) = last_failure_count {
+            last_failure_count
         } else {
             // Flush, and record in the new blocks that all earlier blocks are durable. If an earlier block was lost, recovery then detects
             // the gap instead of silently dropping the changes after it.
             let failed_flushes = durable.disk.flush()?;
-            self.synced = head.saturating_sub(1);
+            self.last_flushed_block = head.saturating_sub(1);
             failed_flushes
         };
-        while records.peek().is_some() || head < self.written_below {
-            journal.wait_for_space(written + 1, ring)?;
-            let mut builder = BlockBuilder::new(journal.epoch, head, self.synced);
+        while records.peek().is_some() || head < self.written_end {
+            journal.wait_for_space(written_blocks + 1, ring_blocks)?;
+            let mut builder = BlockBuilder::new(journal.epoch, head, self.last_flushed_block);
             while let Some(record) = records.peek() {
                 if !builder.push(record) {
                     break;
                 }
                 records.next();
             }
-            self.written_below = self.written_below.max(head + 1);
-            self.write_block(durable, builder, head % ring)?;
+            self.written_end = self.written_end.max(head + 1);
+            self.write_block(durable, builder, head % ring_blocks)?;
             head += 1;
-            written += 1;
+            written_blocks += 1;
         }
-        if decided.sync || replaces_refused || known.is_none() {
+        if plan.needs_flush || overwrites_failed || last_failure_count.is_none() {
             durable.disk.flush_since(failed_flushes)?;
-            durable.catalog.counters.journal_flushes.add((decided.sync || replaces_refused).into());
-            self.unflushed.clear();
-            self.synced = head.saturating_sub(1);
+            durable
+                .catalog
+                .counters
+                .journal_flushes
+                .add((plan.needs_flush || overwrites_failed).into());
+            self.unflushed_hashes.clear();
+            self.last_flushed_block = head.saturating_sub(1);
         }
         self.failed_flushes = Some(failed_flushes);
         Ok(head)
@@ -395,8 +409,8 @@ impl JournalWriter {
         let block: &mut [u8; BLOCK_BYTES] =
             self.block.as_mut_capacity().first_chunk_mut().ok_or(io::ErrorKind::InvalidInput)?;
         builder.finish(block);
-        for copy in durable.disk.layout.journal {
-            durable.disk.device.write_at(&block[..], copy + slot * BLOCK_BYTES as u64)?;
+        for copy_offset in durable.disk.layout.journal_offsets {
+            durable.disk.device.write_at(&block[..], copy_offset + slot * BLOCK_BYTES as u64)?;
         }
         Ok(())
     }
@@ -423,8 +437,8 @@ mod tests {
         let entry = NewPart { hash, location, units: location.size_units() };
         let entries = vec![entry; 2000];
         let tenth = engine.committer.journal.head() + 9;
-        let refused = engine.disk.layout.journal[1] + tenth * BLOCK_BYTES as u64;
-        device.fail_writes(refused..engine.disk.layout.checkpoint[0]);
+        let refused = engine.disk.layout.journal_offsets[1] + tenth * BLOCK_BYTES as u64;
+        device.fail_writes(refused..engine.disk.layout.checkpoint_offsets[0]);
         let refused = engine.committer.commit(IndexChange::Parts(entries), None).await;
         assert!(matches!(refused, Err(CacheError::Io { .. })), "{refused:?}");
         device.fail_writes(0..0);

@@ -25,15 +25,15 @@ pub(crate) struct RecoveredState {
     pub(crate) index: IndexTable,
     /// The bytes of memory that the index may take.
     pub(crate) index_memory: u64,
-    pub(crate) map: SpaceMap,
-    pub(crate) journal: ResumePoint,
+    pub(crate) space_map: SpaceMap,
+    pub(crate) resume_point: ResumePoint,
     pub(crate) purges: RecoveredPurges,
     /// The index entries to search for orphans: parts of large bodies that no object refers to. A crash can leave orphans behind, and so
     /// can shrinking the index. `None` if no search is needed.
-    pub(crate) separated: Option<OrphanSearch>,
+    pub(crate) orphan_search: Option<OrphanSearch>,
     /// The key index's counter of stored objects, saved at the last shutdown so that counting can continue. `None` if that shutdown was not
     /// clean.
-    pub(crate) stored: Option<u64>,
+    pub(crate) key_write_count: Option<u64>,
     /// Descriptions of damaged metadata.
     pub(crate) damage: Vec<String>,
 }
@@ -72,76 +72,87 @@ pub(crate) fn recover(
     has_keeps: impl Fn(&IndexTable) -> bool,
 ) -> io::Result<RecoveredState> {
     let mut damage = Vec::new();
-    let mut heads = Vec::new();
-    for (slot, base) in layout.checkpoint.into_iter().enumerate() {
-        match CheckpointHeader::decode(&read_block(device, base)?.unwrap_or(ZERO_BLOCK)) {
-            Ok(head) if head.epoch == epoch && is_plausible(&head, layout) => {
-                heads.push((head, base));
+    let mut headers = Vec::new();
+    for (slot, base_offset) in layout.checkpoint_offsets.into_iter().enumerate() {
+        match CheckpointHeader::decode(&read_block(device, base_offset)?.unwrap_or(ZERO_BLOCK)) {
+            Ok(header) if header.epoch == epoch && is_plausible(&header, layout) => {
+                headers.push((header, base_offset));
             }
             Ok(_) => {}
             Err(error) => damage.push(format!("checkpoint {slot}: {error}")),
         }
     }
-    heads.sort_by_key(|(head, _)| std::cmp::Reverse(head.number));
+    headers.sort_by_key(|(header, _)| std::cmp::Reverse(header.number));
     // Take the minimum over both checkpoints. The older one normally starts first, but undetected corruption could put its start past the
     // end of the journal.
-    let oldest = heads.iter().map(|(head, _)| head.journal_start).min();
-    for (head, base) in &heads {
-        let enough = estimate_index_memory(head.entries);
+    let oldest_needed_block = headers.iter().map(|(header, _)| header.journal_start).min();
+    for (header, base_offset) in &headers {
+        let needed_memory = estimate_index_memory(header.entry_count);
         let index_memory =
-            index_memory.unwrap_or_else(|| default_index_memory(layout.size).max(enough));
+            index_memory.unwrap_or_else(|| default_index_memory(layout.size).max(needed_memory));
         match load_checkpoint(
             device,
             layout,
-            head,
-            *base,
-            IndexTable::new(index_memory.max(enough)),
+            header,
+            *base_offset,
+            IndexTable::new(index_memory.max(needed_memory)),
         )? {
-            Ok((index, map, purges)) => {
-                let mut state = State { index, map, purges, layout };
-                let mut journal = replay(device, layout, epoch, head, &mut state, &mut damage)?;
-                journal.from = oldest.unwrap_or(head.journal_start);
+            Ok((index, space_map, purges)) => {
+                let mut state = State { index, space_map, purges, layout };
+                let mut resume_point =
+                    replay(device, layout, epoch, header, &mut state, &mut damage)?;
+                resume_point.oldest_needed_block =
+                    oldest_needed_block.unwrap_or(header.journal_start);
                 // Continue numbering from the newest checkpoint, even if it is damaged, so that no checkpoint number is reused.
-                journal.number = heads[0].0.number;
-                journal.gap |= heads.len() < 2 || head.number != journal.number;
-                if !journal.lost {
+                resume_point.checkpoint_number = headers[0].0.number;
+                resume_point.has_gap |=
+                    headers.len() < 2 || header.number != resume_point.checkpoint_number;
+                if !resume_point.has_lost_changes {
                     let fits = state.index.len() <= table::entries_in(index_memory) / 16 * 15;
-                    let shrinks = index_memory < enough && (fits || !has_keeps(&state.index));
+                    let should_shrink =
+                        index_memory < needed_memory && (fits || !has_keeps(&state.index));
                     return Ok(finish_recovery(
                         state,
-                        (index_memory, shrinks),
-                        journal,
-                        head,
+                        (index_memory, should_shrink),
+                        resume_point,
+                        header,
                         damage,
                     ));
                 }
             }
-            Err(what) => damage.push(format!("checkpoint {}: {what}", head.number)),
+            Err(problem) => damage.push(format!("checkpoint {}: {problem}", header.number)),
         }
     }
-    let number = heads.first().map_or(0, |(head, _)| head.number);
-    let journal = ResumePoint { head: 1, from: 1, newest: 1, number, gap: true, lost: true };
-    let map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
+    let checkpoint_number = headers.first().map_or(0, |(header, _)| header.number);
+    let resume_point = ResumePoint {
+        head: 1,
+        oldest_needed_block: 1,
+        replay_start: 1,
+        checkpoint_number,
+        has_gap: true,
+        has_lost_changes: true,
+    };
+    let space_map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
     let index_memory = index_memory.unwrap_or_else(|| default_index_memory(layout.size));
     let index = IndexTable::new(index_memory);
     let purges = RecoveredPurges::default();
     Ok(RecoveredState {
         index,
         index_memory,
-        map,
-        journal,
+        space_map,
+        resume_point,
         purges,
-        separated: None,
-        stored: None,
+        orphan_search: None,
+        key_write_count: None,
         damage,
     })
 }
 
-fn is_plausible(head: &CheckpointHeader, layout: &FileLayout) -> bool {
-    let numbers = [head.number, head.journal_start, head.next_seq, head.generation];
-    head.entry_pages() < u64::from(layout.checkpoint_blocks)
-        && head.stored < 3 * MAX_PLAUSIBLE_COUNTER
-        && numbers.iter().all(|number| *number < MAX_PLAUSIBLE_COUNTER)
+fn is_plausible(header: &CheckpointHeader, layout: &FileLayout) -> bool {
+    let counters = [header.number, header.journal_start, header.next_seq, header.generation];
+    header.entry_pages() < u64::from(layout.checkpoint_blocks)
+        && header.key_write_count < 3 * MAX_PLAUSIBLE_COUNTER
+        && counters.iter().all(|counter| *counter < MAX_PLAUSIBLE_COUNTER)
 }
 
 /// Estimates the bytes of memory needed for an index of `entries` entries, with room to grow.
@@ -151,7 +162,7 @@ fn estimate_index_memory(entries: u64) -> u64 {
 
 struct State<'a> {
     index: IndexTable,
-    map: SpaceMap,
+    space_map: SpaceMap,
     purges: RecoveredPurges,
     layout: &'a FileLayout,
 }
@@ -191,92 +202,93 @@ fn can_read_superblock(device: &dyn Device) -> bool {
 fn load_checkpoint(
     device: &dyn Device,
     layout: &FileLayout,
-    head: &CheckpointHeader,
-    base: u64,
+    header: &CheckpointHeader,
+    base_offset: u64,
     index: IndexTable,
 ) -> io::Result<Result<(IndexTable, SpaceMap, RecoveredPurges), String>> {
-    let rules_end = head.segment_pages() + u64::from(head.rule_pages);
-    let pages = rules_end + head.entry_pages();
-    if pages + 1 > u64::from(layout.checkpoint_blocks) {
+    let rules_end = header.segment_pages() + u64::from(header.rule_pages);
+    let page_count = rules_end + header.entry_pages();
+    if page_count + 1 > u64::from(layout.checkpoint_blocks) {
         return Ok(Err("claims more pages than fit".to_owned()));
     }
-    index.reserve(head.entries);
-    let mut left_out = 0;
-    let mut map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
-    let mut purges = RecoveredPurges { generation: head.generation, rules: Vec::new() };
-    for page in 0..pages {
-        let block = read_block(device, base + (page + 1) * BLOCK_BYTES)?.unwrap_or(ZERO_BLOCK);
-        if page < head.segment_pages() {
-            match decode_segments(&block, head.number, page) {
+    index.reserve(header.entry_count);
+    let mut dropped_entries = 0;
+    let mut space_map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
+    let mut purges = RecoveredPurges { generation: header.generation, rules: Vec::new() };
+    for page in 0..page_count {
+        let block =
+            read_block(device, base_offset + (page + 1) * BLOCK_BYTES)?.unwrap_or(ZERO_BLOCK);
+        if page < header.segment_pages() {
+            match decode_segments(&block, header.number, page) {
                 Ok(segments) => {
                     for segment in &segments {
-                        install_segment(&mut map, layout, segment);
+                        install_segment(&mut space_map, layout, segment);
                     }
                 }
                 Err(error) => return Ok(Err(error.to_string())),
             }
         } else if page < rules_end {
-            match decode_rules(&block, head.number, page) {
+            match decode_rules(&block, header.number, page) {
                 Ok(rules) => purges.rules.extend(rules),
                 Err(error) => return Ok(Err(error.to_string())),
             }
         } else {
-            match decode_entries(&block, head.number, page) {
+            match decode_entries(&block, header.number, page) {
                 Ok(entries) => {
                     for (hash, location) in entries {
-                        left_out += u64::from(index.insert(hash, location).is_err());
+                        dropped_entries += u64::from(index.insert(hash, location).is_err());
                     }
                 }
                 Err(error) => return Ok(Err(error.to_string())),
             }
         }
     }
-    if left_out > 0 {
+    if dropped_entries > 0 {
         tracing::warn!(
-            objects = left_out,
+            objects = dropped_entries,
             "the index has too little memory for all objects of the cache: some are dropped"
         );
     }
-    map.skip_seq_to(head.next_seq);
-    Ok(Ok((index, map, purges)))
+    space_map.skip_seq_to(header.next_seq);
+    Ok(Ok((index, space_map, purges)))
 }
 
-fn install_segment(map: &mut SpaceMap, layout: &FileLayout, entry: &SegmentEntry) {
+fn install_segment(space_map: &mut SpaceMap, layout: &FileLayout, entry: &SegmentEntry) {
     let fits = entry.regions > 0
-        && entry.first.checked_add(entry.regions).is_some_and(|end| end <= layout.regions)
+        && entry.first_region.checked_add(entry.regions).is_some_and(|end| end <= layout.regions)
         && entry.seq.max(entry.age) < MAX_PLAUSIBLE_COUNTER;
     if let Some(kind) = SegmentClass::from_code(entry.kind).filter(|_| fits) {
-        let [start, end] =
-            [entry.first, entry.first + entry.regions].map(|at| map.region_offset(at));
-        map.install(Segment {
-            first: entry.first,
-            regions: entry.regions,
+        let [start, end] = [entry.first_region, entry.first_region + entry.regions]
+            .map(|region| space_map.region_offset(region));
+        space_map.install(Segment {
+            first_region: entry.first_region,
+            region_count: entry.regions,
             seq: entry.seq,
-            age: entry.age,
+            eviction_order: entry.age,
             kind,
             cursor: entry.cursor.clamp(start, end),
-            open: entry.open,
-            draining: false,
-            freeing: false,
+            is_open: entry.is_open,
+            is_draining: false,
+            is_freeing: false,
             live_bytes: 0,
         });
     }
 }
 
-/// Replays the journal on top of the checkpoint `head`, stopping at the first block that is missing or damaged in both journal copies.
+/// Replays the journal on top of the checkpoint `checkpoint`, stopping at the first block that is missing or damaged in both journal copies.
 /// Returns the position at which writing resumes.
 fn replay(
     device: &dyn Device,
     layout: &FileLayout,
     epoch: u64,
-    head: &CheckpointHeader,
+    checkpoint: &CheckpointHeader,
     state: &mut State<'_>,
     damage: &mut Vec<String>,
 ) -> io::Result<ResumePoint> {
-    let ring = u64::from(layout.journal_blocks);
-    let mut seq = head.journal_start;
+    let ring_blocks = u64::from(layout.journal_blocks);
+    let mut seq = checkpoint.journal_start;
     let mut is_unreadable = false;
-    while seq < head.journal_start + ring {
+    while seq < checkpoint.journal_start + ring_blocks {
         let block = match read_intact_block(device, layout, epoch, seq, damage)? {
             JournalSlot::Sound(block) => block,
             JournalSlot::Unwritten => break,
@@ -291,19 +303,19 @@ fn replay(
         seq += 1;
     }
     let (max_seen, max_synced) = scan_ahead(device, layout, epoch, seq)?;
-    let lost = is_unreadable || max_synced >= seq && max_synced > 0;
-    if lost {
+    let has_lost_changes = is_unreadable || max_synced >= seq && max_synced > 0;
+    if has_lost_changes {
         damage
             .push(format!("journal block {seq} is lost and may have been flushed: starting empty"));
     }
-    let next = seq.max(max_seen + 1);
+    let next_block = seq.max(max_seen + 1);
     Ok(ResumePoint {
-        head: next,
-        from: 0,
-        newest: head.journal_start,
-        number: head.number,
-        gap: next != seq,
-        lost,
+        head: next_block,
+        oldest_needed_block: 0,
+        replay_start: checkpoint.journal_start,
+        checkpoint_number: checkpoint.number,
+        has_gap: next_block != seq,
+        has_lost_changes,
     })
 }
 
@@ -324,13 +336,13 @@ fn read_intact_block(
     seq: u64,
     damage: &mut Vec<String>,
 ) -> io::Result<JournalSlot> {
-    let slot = seq % u64::from(layout.journal_blocks) * BLOCK_BYTES;
-    let mut bad = 0;
+    let slot_offset = seq % u64::from(layout.journal_blocks) * BLOCK_BYTES;
+    let mut bad_copies = 0;
     let mut has_read_error = false;
     let mut is_unwritten = false;
-    for copy in layout.journal {
-        let Some(block) = read_block(device, copy + slot)? else {
-            bad += 1;
+    for copy_offset in layout.journal_offsets {
+        let Some(block) = read_block(device, copy_offset + slot_offset)? else {
+            bad_copies += 1;
             has_read_error = true;
             continue;
         };
@@ -340,13 +352,13 @@ fn read_intact_block(
                     && view.seq == seq
                     && view.records().all(|record| record.is_ok()) =>
             {
-                if bad > 0 {
+                if bad_copies > 0 {
                     damage.push(format!("journal block {seq}: first copy damaged, second used"));
                 }
                 return Ok(JournalSlot::Sound(Box::new(block)));
             }
             other => {
-                bad += 1;
+                bad_copies += 1;
                 // A flushed block is in both copies. If this copy holds zeros or a different valid block, the wanted block was never
                 // flushed.
                 is_unwritten |= other.is_ok() || block == ZERO_BLOCK;
@@ -371,17 +383,17 @@ fn scan_ahead(
     let mut max_seen = 0;
     let mut max_synced = 0;
     let mut chunk = vec![0; 16 * crate::format::BLOCK_BYTES];
-    for copy in layout.journal {
-        let end = copy + u64::from(layout.journal_blocks) * BLOCK_BYTES;
-        let mut at = copy;
-        while at < end {
-            let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(chunk.len());
-            if device.read_at(&mut chunk[..len], at).is_err() {
+    for copy_offset in layout.journal_offsets {
+        let end = copy_offset + u64::from(layout.journal_blocks) * BLOCK_BYTES;
+        let mut offset = copy_offset;
+        while offset < end {
+            let len = usize::try_from(end - offset).unwrap_or(usize::MAX).min(chunk.len());
+            if device.read_at(&mut chunk[..len], offset).is_err() {
                 // Some sectors cannot be read, so the blocks are read one by one.
                 for (n, block) in chunk[..len].chunks_mut(crate::format::BLOCK_BYTES).enumerate() {
-                    let found = read_block(device, at + n as u64 * BLOCK_BYTES)?;
-                    block.copy_from_slice(&found.unwrap_or(ZERO_BLOCK));
-                    if found.is_none() {
+                    let contents = read_block(device, offset + n as u64 * BLOCK_BYTES)?;
+                    block.copy_from_slice(&contents.unwrap_or(ZERO_BLOCK));
+                    if contents.is_none() {
                         // Skip a full ring of block numbers. The unreadable block may be left from an interrupted write, and must not be
                         // replayed if it becomes readable later.
                         max_seen = max_seen.max(seq + u64::from(layout.journal_blocks));
@@ -392,10 +404,10 @@ fn scan_ahead(
                 let Ok(view) = BlockView::parse(block) else { continue };
                 if view.epoch == epoch && (seq..MAX_PLAUSIBLE_COUNTER).contains(&view.seq) {
                     max_seen = max_seen.max(view.seq);
-                    max_synced = max_synced.max(view.synced);
+                    max_synced = max_synced.max(view.last_flushed_block);
                 }
             }
-            at += len as u64;
+            offset += len as u64;
         }
     }
     Ok((max_seen, max_synced))
@@ -409,7 +421,7 @@ impl State<'_> {
                 self.advance_cursor(location, extent_units);
             }
             JournalRecord::Move { hash, from, to, extent_units } => {
-                if self.index.find(hash).is_some_and(|now| now.is_same_extent(from)) {
+                if self.index.find(hash).is_some_and(|current| current.is_same_extent(from)) {
                     self.insert(hash, to);
                 }
                 self.advance_cursor(to, extent_units);
@@ -421,16 +433,16 @@ impl State<'_> {
             JournalRecord::SegmentFree { seq: MAX_PLAUSIBLE_COUNTER.., .. }
             | JournalRecord::Purge(PurgeRule { generation: MAX_PLAUSIBLE_COUNTER.., .. }) => {}
             JournalRecord::SegmentFree { seq, first_region } => {
-                if self.map.segment(first_region).is_some_and(|segment| segment.seq == seq) {
-                    self.map.free(first_region);
+                if self.space_map.segment(first_region).is_some_and(|segment| segment.seq == seq) {
+                    self.space_map.free(first_region);
                 }
-                self.map.skip_seq_to(seq + 1);
+                self.space_map.skip_seq_to(seq + 1);
             }
             JournalRecord::Purge(rule) => {
                 // Avoid adding the rule twice. The checkpoint was written while changes continued, so it may already contain the rule.
                 let purges = &mut self.purges;
                 purges.generation = purges.generation.max(rule.generation);
-                if !purges.rules.iter().any(|known| known.generation == rule.generation) {
+                if !purges.rules.iter().any(|existing| existing.generation == rule.generation) {
                     purges.rules.push(rule);
                 }
             }
@@ -444,28 +456,30 @@ impl State<'_> {
         }
     }
 
-    fn open_segment(&mut self, seq: u64, first: u32, regions: u32, class: u8) {
-        if first >= self.layout.regions || regions > self.layout.regions - first {
+    fn open_segment(&mut self, seq: u64, first_region: u32, regions: u32, class: u8) {
+        if first_region >= self.layout.regions || regions > self.layout.regions - first_region {
             return;
         }
-        let known = self.map.segment(first).filter(|segment| segment.seq == seq);
-        let new = (self.map.next_age(), self.map.region_offset(first));
-        let (age, cursor) = known.map_or(new, |known| (known.age, known.cursor));
+        let existing = self.space_map.segment(first_region).filter(|segment| segment.seq == seq);
+        let defaults = (self.space_map.next_age(), self.space_map.region_offset(first_region));
+        let (age, cursor) =
+            existing.map_or(defaults, |existing| (existing.eviction_order, existing.cursor));
         // Use the larger size, because the checkpoint may be newer than this record and the segment may have grown in between.
-        let regions = known.map_or(regions, |known| known.regions.max(regions));
+        let regions = existing.map_or(regions, |existing| existing.region_count.max(regions));
         // Ignore this record if the checkpoint already has a newer segment in the same regions.
-        let younger = self.map.leaders_in(first..first.saturating_add(regions));
-        if younger
+        let overlapping =
+            self.space_map.leaders_in(first_region..first_region.saturating_add(regions));
+        if overlapping
             .iter()
-            .filter_map(|leader| self.map.segment(*leader))
+            .filter_map(|start_region| self.space_map.segment(*start_region))
             .any(|segment| segment.seq > seq)
         {
             return;
         }
         install_segment(
-            &mut self.map,
+            &mut self.space_map,
             self.layout,
-            &SegmentEntry { first, regions, seq, age, cursor, kind: class, open: true },
+            &SegmentEntry { first_region, regions, seq, age, cursor, kind: class, is_open: true },
         );
     }
 
@@ -473,62 +487,78 @@ impl State<'_> {
     fn advance_cursor(&mut self, location: Location, units: u64) {
         let offset = location.unit() * UNIT_BYTES;
         let end = offset.saturating_add(units.saturating_mul(UNIT_BYTES));
-        if let Some(segment) = self.map.segment_of_mut(location) {
-            let regions = u64::from(segment.first + segment.regions);
-            let limit = self.layout.data_offset + regions * self.layout.region_size;
-            segment.cursor = segment.cursor.max(end.min(limit));
+        if let Some(segment) = self.space_map.segment_of_mut(location) {
+            let end_region = u64::from(segment.first_region + segment.region_count);
+            let segment_end = self.layout.data_offset + end_region * self.layout.region_size;
+            segment.cursor = segment.cursor.max(end.min(segment_end));
         }
     }
 }
 
-/// Finishes recovery after the journal replay. Shrinks the index to `index_memory` bytes if `shrinks` is true, drops entries that point
+/// Finishes recovery after the journal replay. Shrinks the index to `index_memory` bytes if `should_shrink` is true, drops entries that point
 /// into freed space, and recounts each segment's live bytes.
 fn finish_recovery(
     state: State<'_>,
-    (index_memory, shrinks): (u64, bool),
-    mut journal: ResumePoint,
-    head: &CheckpointHeader,
+    (index_memory, should_shrink): (u64, bool),
+    mut resume_point: ResumePoint,
+    checkpoint: &CheckpointHeader,
     damage: Vec<String>,
 ) -> RecoveredState {
-    let State { mut index, mut map, purges, .. } = state;
-    let was_closed = journal.head == journal.newest && !head.searching;
-    let found = index.len();
-    if shrinks {
-        index = shrink::shrink(&index, &mut map, index_memory);
+    let State { mut index, mut space_map, purges, .. } = state;
+    let was_clean_shutdown =
+        resume_point.head == resume_point.replay_start && !checkpoint.may_have_orphans;
+    let recovered_entries = index.len();
+    if should_shrink {
+        index = shrink::shrink(&index, &mut space_map, index_memory);
     }
-    let some_dropped = index.len() < found;
+    let has_dropped_entries = index.len() < recovered_entries;
     // Force new checkpoints if shrinking dropped entries. Those removals are not journaled, so a crash could bring the old objects back
     // after their keys are stored again.
-    journal.gap |= some_dropped;
-    let mut separated = (some_dropped || !was_closed).then(OrphanSearch::default);
+    resume_point.has_gap |= has_dropped_entries;
+    let mut orphan_search =
+        (has_dropped_entries || !was_clean_shutdown).then(OrphanSearch::default);
     let mut entries = Vec::new();
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
-            if !map.add_live(hash, location) {
+            if !space_map.add_live(hash, location) {
                 index.remove_if(hash, location);
                 continue;
             }
-            match (location.role(), &mut separated) {
+            match (location.role(), &mut orphan_search) {
                 (ExtentRole::Divided, Some(search)) => search.records.push((hash, location)),
                 (ExtentRole::Part, Some(search)) => search.parts.push((hash, location)),
                 _ => {}
             }
         }
     }
-    map.resume(BLOCK_BYTES);
-    if !was_closed {
+    space_map.resume(BLOCK_BYTES);
+    if !was_clean_shutdown {
         // Close all open segments after a crash, because unjournaled objects may lie past their write cursors. If the same key were
         // rewritten there and a power failure lost the data but not the journal record, the key would point to the old object.
-        let open: Vec<u32> =
-            map.segments().filter(|segment| segment.open).map(|segment| segment.first).collect();
-        for leader in open {
-            map.close(leader);
+        let open_segments: Vec<u32> = space_map
+            .segments()
+            .filter(|segment| segment.is_open)
+            .map(|segment| segment.first_region)
+            .collect();
+        for first_region in open_segments {
+            space_map.close(first_region);
         }
     }
     // Skip segment sequence numbers that may have been used. Adding the journal's growth since the checkpoint makes two recoveries from the
     // same checkpoint choose different numbers.
-    map.skip_seq_to(map.next_seq() + SEQ_SKIP + (journal.head - journal.newest));
-    let stored = Some(head.stored).filter(|_| was_closed);
-    RecoveredState { index, index_memory, map, journal, purges, separated, stored, damage }
+    space_map.skip_seq_to(
+        space_map.next_seq() + SEQ_SKIP + (resume_point.head - resume_point.replay_start),
+    );
+    let key_write_count = Some(checkpoint.key_write_count).filter(|_| was_clean_shutdown);
+    RecoveredState {
+        index,
+        index_memory,
+        space_map,
+        resume_point,
+        purges,
+        orphan_search,
+        key_write_count,
+        damage,
+    }
 }

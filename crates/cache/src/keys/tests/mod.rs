@@ -47,7 +47,7 @@ impl<'a> Model<'a> {
 
     /// Adds only the missing names.
     fn collect(&self, keys: &KeyIndex, worker: &mut KeyIndexWorker<'_>) {
-        while keys.state.lock().missing.is_some() {
+        while keys.state.lock().missing_since.is_some() {
             let collection = keys.wait_until_missing().expect("not stopped");
             for (key, (number, tag)) in &self.objects {
                 if MissingSince::Stored(*number) >= collection.since() {
@@ -276,22 +276,22 @@ fn a_crash_during_a_merge_leaves_no_blob_behind() {
     model.collect(&keys, &mut worker);
     let mut names =
         (0..27_000u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string().repeat(5));
-    while keys.state.lock().merging.is_none() {
+    while keys.state.lock().merge_output.is_none() {
         model.store(&keys, &names.next().expect("a merge begins earlier"), "");
         worker.step().expect("written");
     }
     worker.step().expect("merged a little");
     names.by_ref().take(3000).for_each(|key| model.store(&keys, &key, ""));
-    let run = keys.state.lock().merging.as_ref().expect("it goes on").number;
+    let run = keys.state.lock().merge_output.as_ref().expect("it goes on").id;
     let is_written = || {
         let state = keys.state.lock();
-        state.full.is_empty() && !state.is_unlisted
+        state.full_memtables.is_empty() && !state.is_manifest_dirty
     };
     while !is_written() {
         worker.step().expect("written");
     }
     assert!(disk.blobs.blobs.lock().contains_key(&run::blob_of(run, 0)), "a part of it is written");
-    assert!(keys.state.lock().merging.is_some());
+    assert!(keys.state.lock().merge_output.is_some());
     nothing_is_left(&disk);
 }
 
@@ -308,7 +308,7 @@ fn damage_never_hides_a_name() {
         fill(&mut model, &keys, &mut worker).expect("no error");
         work(&mut worker);
         let runs = keys.state.lock().runs.clone();
-        let run = runs[at % runs.len()].number;
+        let run = runs[at % runs.len()].id;
         drop(runs);
         let damage = |blob: &mut Vec<u8>| blob[at] ^= 1;
         disk.blobs.blobs.lock().get_mut(&run::blob_of(run, 0)).map(damage).expect("written");
@@ -488,6 +488,6 @@ async fn the_revision_of_disks_differs_after_a_change_of_the_keys() {
     let builder = crate::RawDiskCache::builder(folder.path().join("cache")).size(16 << 20);
     let disks = crate::Disks::from(builder.open().await.expect("opened"));
     let before = disks.revision();
-    disks.first().engine().listing.keys.count_change();
+    disks.first().engine().listing.key_index.count_change();
     assert_ne!(disks.revision(), before);
 }

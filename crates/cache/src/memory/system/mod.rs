@@ -26,9 +26,9 @@ pub(super) struct MemoryRoom {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MemoryReading {
     /// The total and available memory of the machine, followed by an entry for each cgroup with a limit. Empty if the OS reports neither.
-    pub(super) rooms: Vec<MemoryRoom>,
+    pub(super) capacities: Vec<MemoryRoom>,
     /// Whether the process's cgroup or an ancestor is not visible in the file system, so that an unknown memory limit may apply.
-    pub(super) is_hidden: bool,
+    pub(super) has_hidden_cgroup: bool,
     /// Whether a visible cgroup has reached its memory limit, counting the page cache. That limit is then the effective one, so there is no
     /// need to probe for a tighter limit in a hidden cgroup.
     pub(super) is_at_limit: bool,
@@ -37,17 +37,17 @@ pub(super) struct MemoryReading {
 /// Reads memory limits and usage from `/proc` and the cgroup file systems.
 #[derive(Debug)]
 pub(super) struct SystemMemory {
-    proc: PathBuf,
+    proc_dir: PathBuf,
     mounts: Vec<Mount>,
-    limits: Mutex<Option<(Instant, Limits)>>,
+    cached_limits: Mutex<Option<(Instant, Limits)>>,
 }
 
 /// The cgroups that limit the process.
 #[derive(Debug, Default)]
 struct Limits {
     /// The version, the folder and the limit in bytes of each cgroup.
-    groups: Vec<(CgroupVersion, PathBuf, u64)>,
-    is_hidden: bool,
+    cgroups: Vec<(CgroupVersion, PathBuf, u64)>,
+    has_hidden_cgroup: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,20 +60,20 @@ enum CgroupVersion {
 #[derive(Debug)]
 struct Mount {
     version: CgroupVersion,
-    /// The path of the cgroup that is mounted at `folder`. In a container, this is often the container's cgroup.
-    group: PathBuf,
-    folder: PathBuf,
+    /// The path of the cgroup that is mounted at `dir`. In a container, this is often the container's cgroup.
+    cgroup: PathBuf,
+    dir: PathBuf,
 }
 
 /// Returns the machine's total memory or the process's lowest cgroup limit, whichever is smaller, in bytes. Returns `None` if neither is
 /// known.
 pub(crate) fn usable_memory() -> Option<u64> {
-    SystemMemory::new().read().ok()?.rooms.iter().map(|room| room.limit).min()
+    SystemMemory::new().read().ok()?.capacities.iter().map(|capacity| capacity.limit).min()
 }
 
 /// The lowest limit of this process's cgroups, in bytes, if one can be read.
 pub(crate) fn cgroup_limit() -> Option<u64> {
-    SystemMemory::new().read().ok()?.rooms.iter().skip(1).map(|room| room.limit).min()
+    SystemMemory::new().read().ok()?.capacities.iter().skip(1).map(|capacity| capacity.limit).min()
 }
 
 impl SystemMemory {
@@ -83,107 +83,110 @@ impl SystemMemory {
 
     /// Creates a reader that looks for `/proc` and the cgroup mounts under `root`.
     pub(super) fn with_root(root: &Path) -> Self {
-        let proc = root.join("proc");
-        let mounts = read_text(&proc, "self/mountinfo").unwrap_or_default();
+        let proc_dir = root.join("proc");
+        let mounts = read_text(&proc_dir, "self/mountinfo").unwrap_or_default();
         let mounts = mounts.lines().filter_map(|line| Mount::parse(root, line)).collect();
-        Self { proc, mounts, limits: Mutex::default() }
+        Self { proc_dir, mounts, cached_limits: Mutex::default() }
     }
 
     /// Measures the total and available memory of the machine and the cgroups. Fails if the process is out of file descriptors or memory.
     pub(super) fn read(&self) -> io::Result<MemoryReading> {
-        let machine = parse_meminfo(&read_text(&self.proc, "meminfo")?);
-        let mut known = self.limits.lock();
-        known.take_if(|(since, _)| since.elapsed() >= LIMITS_TTL);
-        let (_, limits) = match &mut *known {
-            Some(known) => known,
+        let machine = parse_meminfo(&read_text(&self.proc_dir, "meminfo")?);
+        let mut cached_limits = self.cached_limits.lock();
+        cached_limits.take_if(|(cached_at, _)| cached_at.elapsed() >= LIMITS_TTL);
+        let (_, limits) = match &mut *cached_limits {
+            Some(cached_limits) => cached_limits,
             none => none.insert((Instant::now(), self.find_limits(machine)?)),
         };
-        let mut rooms = Vec::from_iter(machine);
+        let mut capacities = Vec::from_iter(machine);
         let mut is_at_limit = false;
-        for &(version, ref folder, limit) in &limits.groups {
-            let (usage, of_files) = version.usage(folder)?;
-            let available = limit.saturating_sub(usage.saturating_sub(of_files));
-            rooms.push(MemoryRoom { limit, available });
+        for &(version, ref dir, limit) in &limits.cgroups {
+            let (usage, page_cache_bytes) = version.usage(dir)?;
+            let available = limit.saturating_sub(usage.saturating_sub(page_cache_bytes));
+            capacities.push(MemoryRoom { limit, available });
             is_at_limit |= limit.saturating_sub(usage) <= FULL_MARGIN_BYTES;
         }
-        Ok(MemoryReading { rooms, is_hidden: limits.is_hidden, is_at_limit })
+        Ok(MemoryReading { capacities, has_hidden_cgroup: limits.has_hidden_cgroup, is_at_limit })
     }
 
     fn find_limits(&self, machine: Option<MemoryRoom>) -> io::Result<Limits> {
-        let groups = read_text(&self.proc, "self/cgroup")?;
-        let Some((version, group)) = find_memory_cgroup(&groups) else {
+        let cgroups = read_text(&self.proc_dir, "self/cgroup")?;
+        let Some((version, cgroup)) = find_memory_cgroup(&cgroups) else {
             return Ok(Limits::default());
         };
         let mut mounts = self.mounts.iter().filter(|mount| mount.version == version);
-        let Some((group_folder, mount)) =
-            mounts.find_map(|mount| Some((mount.folder_of(group)?, mount)))
+        let Some((cgroup_dir, mount)) =
+            mounts.find_map(|mount| Some((mount.folder_of(cgroup)?, mount)))
         else {
-            return Ok(Limits { groups: Vec::new(), is_hidden: true });
+            return Ok(Limits { cgroups: Vec::new(), has_hidden_cgroup: true });
         };
-        let total = machine.map_or(u64::MAX, |machine| machine.limit);
-        let mut groups = Vec::new();
-        for folder in
-            group_folder.ancestors().take_while(|folder| folder.starts_with(&mount.folder))
-        {
+        let machine_memory = machine.map_or(u64::MAX, |machine| machine.limit);
+        let mut cgroups = Vec::new();
+        for dir in cgroup_dir.ancestors().take_while(|dir| dir.starts_with(&mount.dir)) {
             let limit =
-                version.limit(folder, folder == group_folder)?.filter(|limit| *limit < total);
-            groups.extend(limit.map(|limit| (version, folder.to_owned(), limit)));
+                version.limit(dir, dir == cgroup_dir)?.filter(|limit| *limit < machine_memory);
+            cgroups.extend(limit.map(|limit| (version, dir.to_owned(), limit)));
         }
         // In cgroup v2, only the real root lacks `cgroup.type`, so finding that file means that ancestors are hidden. Version 1 reports the
         // limits of hidden ancestors anyway.
-        let is_hidden = version == CgroupVersion::Two && mount.folder.join("cgroup.type").exists();
-        Ok(Limits { groups, is_hidden })
+        let has_hidden_cgroup =
+            version == CgroupVersion::Two && mount.dir.join("cgroup.type").exists();
+        Ok(Limits { cgroups, has_hidden_cgroup })
     }
 }
 
 impl Mount {
     /// Parses a line of `/proc/self/mountinfo`. Returns `None` unless it describes a cgroup v2 mount or the v1 memory controller.
     fn parse(root: &Path, line: &str) -> Option<Self> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut kind = kind.split(' ');
-        let version = match (kind.next()?, kind.nth(1)?) {
+        let (mount_fields, fs_fields) = line.split_once(" - ")?;
+        let mut fs_fields = fs_fields.split(' ');
+        let version = match (fs_fields.next()?, fs_fields.nth(1)?) {
             ("cgroup2", _) => CgroupVersion::Two,
             ("cgroup", options) if has_memory_controller(options) => CgroupVersion::One,
             _ => return None,
         };
-        let mut paths = place.split(' ').skip(3).map(unescape);
-        let group = paths.next()?.into();
-        let folder = paths.next()?;
-        Some(Self { version, group, folder: root.join(folder.trim_start_matches('/')) })
+        let mut paths = mount_fields.split(' ').skip(3).map(unescape);
+        let cgroup = paths.next()?.into();
+        let dir = paths.next()?;
+        Some(Self { version, cgroup, dir: root.join(dir.trim_start_matches('/')) })
     }
 
-    /// Returns the directory of the cgroup `group`, or `None` if the cgroup is outside this mount or hidden by another mount.
-    fn folder_of(&self, group: &Path) -> Option<PathBuf> {
-        let folder = self.folder.join(group.strip_prefix(&self.group).ok()?);
-        folder.join("cgroup.procs").exists().then_some(folder)
+    /// Returns the directory of the cgroup `cgroup`, or `None` if the cgroup is outside this mount or hidden by another mount.
+    fn folder_of(&self, cgroup: &Path) -> Option<PathBuf> {
+        let dir = self.dir.join(cgroup.strip_prefix(&self.cgroup).ok()?);
+        dir.join("cgroup.procs").exists().then_some(dir)
     }
 }
 
 impl CgroupVersion {
-    fn limit(self, folder: &Path, is_own: bool) -> io::Result<Option<u64>> {
+    fn limit(self, dir: &Path, is_own_cgroup: bool) -> io::Result<Option<u64>> {
         let limits = match self {
             // `hierarchical_memory_limit` also covers ancestor cgroups that are not visible inside a container.
-            Self::One if is_own => [
-                read_number(folder, "memory.limit_in_bytes")?,
-                parse_field(&read_text(folder, "memory.stat")?, "hierarchical_memory_limit"),
+            Self::One if is_own_cgroup => [
+                read_number(dir, "memory.limit_in_bytes")?,
+                parse_field(&read_text(dir, "memory.stat")?, "hierarchical_memory_limit"),
             ],
-            Self::One => [read_number(folder, "memory.limit_in_bytes")?, None],
-            Self::Two => [read_number(folder, "memory.max")?, read_number(folder, "memory.high")?],
+            Self::One => [read_number(dir, "memory.limit_in_bytes")?, None],
+            Self::Two => [read_number(dir, "memory.max")?, read_number(dir, "memory.high")?],
         };
         Ok(limits.into_iter().flatten().min())
     }
 
     /// Reads a cgroup's memory usage as `(total bytes, reclaimable page cache bytes)`.
-    fn usage(self, folder: &Path) -> io::Result<(u64, u64)> {
+    fn usage(self, dir: &Path) -> io::Result<(u64, u64)> {
         // Count only the active and inactive file pages. The `cache` and `file` totals include tmpfs and locked pages, which cannot be
         // dropped.
-        let (usage, of_files) = match self {
+        let (usage_file, page_cache_stats) = match self {
             Self::One => ("memory.usage_in_bytes", ["total_inactive_file", "total_active_file"]),
             Self::Two => ("memory.current", ["inactive_file", "active_file"]),
         };
-        let stat = read_text(folder, "memory.stat")?;
-        let of_files = of_files.into_iter().filter_map(|name| parse_field(&stat, name));
-        Ok((read_number(folder, usage)?.unwrap_or(0), of_files.fold(0, u64::saturating_add)))
+        let stat = read_text(dir, "memory.stat")?;
+        let page_cache_stats =
+            page_cache_stats.into_iter().filter_map(|name| parse_field(&stat, name));
+        Ok((
+            read_number(dir, usage_file)?.unwrap_or(0),
+            page_cache_stats.fold(0, u64::saturating_add),
+        ))
     }
 }
 
@@ -195,13 +198,13 @@ fn parse_meminfo(meminfo: &str) -> Option<MemoryRoom> {
 
 /// Finds the process's memory cgroup in the text of `/proc/self/cgroup`. Prefers v1, because a controller attached to v1 is unavailable in
 /// v2.
-fn find_memory_cgroup(groups: &str) -> Option<(CgroupVersion, &Path)> {
-    let lines = || groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+fn find_memory_cgroup(cgroups: &str) -> Option<(CgroupVersion, &Path)> {
+    let lines = || cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let version_1 = lines().find(|(controllers, _)| has_memory_controller(controllers));
     let version_2 = || lines().find(|(controllers, _)| controllers.is_empty());
     version_1
-        .map(|(_, group)| (CgroupVersion::One, Path::new(group)))
-        .or_else(|| version_2().map(|(_, group)| (CgroupVersion::Two, Path::new(group))))
+        .map(|(_, cgroup)| (CgroupVersion::One, Path::new(cgroup)))
+        .or_else(|| version_2().map(|(_, cgroup)| (CgroupVersion::Two, Path::new(cgroup))))
 }
 
 fn has_memory_controller(list: &str) -> bool {
@@ -214,19 +217,19 @@ fn unescape(path: &str) -> String {
 
 /// Reads a file, and returns an empty string if the file is missing or unreadable. Fails only if the process is out of descriptors or
 /// memory.
-fn read_text(folder: &Path, name: &str) -> io::Result<String> {
+fn read_text(dir: &Path, name: &str) -> io::Result<String> {
     // Preallocate the buffer. These pseudo-files report no length, so an empty buffer would grow through many short reads.
     let mut text = String::with_capacity(4096);
-    let read = File::open(folder.join(name))
-        .and_then(|file| file.take(u64::MAX).read_to_string(&mut text));
-    read.map(|_| text).or_else(|error| match error.raw_os_error() {
+    let result =
+        File::open(dir.join(name)).and_then(|file| file.take(u64::MAX).read_to_string(&mut text));
+    result.map(|_| text).or_else(|error| match error.raw_os_error() {
         Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM) => Err(error),
         _ => Ok(String::new()),
     })
 }
 
-fn read_number(folder: &Path, name: &str) -> io::Result<Option<u64>> {
-    Ok(read_text(folder, name)?.trim().parse().ok())
+fn read_number(dir: &Path, name: &str) -> io::Result<Option<u64>> {
+    Ok(read_text(dir, name)?.trim().parse().ok())
 }
 
 /// Parses the number from the line `<name> <number>` in `text`.

@@ -3,7 +3,7 @@ use super::*;
 use proptest::prelude::*;
 
 static NO_ANNEX: HeaderAnnex =
-    HeaderAnnex { attributes: Bytes::new(), divided: None, outlives: false };
+    HeaderAnnex { attributes: Bytes::new(), divided: None, outlives_expiry: false };
 
 fn meta() -> impl Strategy<Value = ObjectMeta> {
     (
@@ -40,9 +40,10 @@ fn annex() -> impl Strategy<Value = HeaderAnnex> {
         any::<bool>(),
     )
         .prop_map(|(attributes, divided, outlives)| HeaderAnnex {
-            outlives,
+            outlives_expiry: outlives,
             attributes: attributes.into(),
-            divided: divided.map(|(body, chunks)| DividedBody { body, part_bytes: chunks * CHUNK }),
+            divided: divided
+                .map(|(body, chunks)| DividedBody { body_id: body, part_bytes: chunks * CHUNK }),
         })
 }
 
@@ -130,8 +131,8 @@ fn the_longest_header_fits_its_block() {
     ExtentHeader::parse(&block).expect("sound");
     let annex = HeaderAnnex {
         attributes: vec![1; MAX_ATTRIBUTES_BYTES].into(),
-        divided: Some(DividedBody { body: 1, part_bytes: CHUNK }),
-        outlives: true,
+        divided: Some(DividedBody { body_id: 1, part_bytes: CHUNK }),
+        outlives_expiry: true,
     };
     let header = ExtentHeader::new(&meta, 1, 0, &annex);
     assert!(header.header_len() <= MAX_HEADER_BYTES, "{}", header.header_len());

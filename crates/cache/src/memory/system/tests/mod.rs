@@ -23,7 +23,10 @@ fn read(mounts: &str, groups: &str, files: &[(&str, &str)]) -> (Vec<(u64, u64)>,
         std::fs::write(path, text).expect("written");
     }
     let reading = SystemMemory::with_root(root.path()).read().expect("read");
-    (reading.rooms.iter().map(|room| (room.limit, room.available)).collect(), reading.is_hidden)
+    (
+        reading.capacities.iter().map(|room| (room.limit, room.available)).collect(),
+        reading.has_hidden_cgroup,
+    )
 }
 
 #[test]

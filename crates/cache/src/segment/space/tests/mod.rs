@@ -13,10 +13,10 @@ fn a_large_object_gets_one_contiguous_run_and_its_tail_is_used() {
     let mut map = map(8);
     let (big, opened) =
         map.reserve(SegmentClass::LargeProbation, 2 * REGION + 10, 4096, 0).expect("room");
-    assert_eq!(opened.map(|o| o.regions), Some(3));
+    assert_eq!(opened.map(|o| o.region_count), Some(3));
     let (next, opened) = map.reserve(SegmentClass::LargeProbation, 4096, 4096, 0).expect("room");
     assert!(opened.is_none());
-    assert_eq!(next.leader, big.leader);
+    assert_eq!(next.first_region, big.first_region);
     assert_eq!(next.offset, (big.offset + big.len).next_multiple_of(4096));
 }
 
@@ -26,9 +26,9 @@ fn an_open_segment_grows_over_free_neighbours_instead_of_wasting_its_end() {
     let half = REGION / 2 + 4096;
     let (first, _) = map.reserve(SegmentClass::LargeProbation, half, 4096, 0).expect("room");
     let (second, opened) = map.reserve(SegmentClass::LargeProbation, half, 4096, 0).expect("room");
-    assert_eq!(second.leader, first.leader);
+    assert_eq!(second.first_region, first.first_region);
     assert_eq!(second.offset, first.offset + half);
-    assert_eq!(opened.map(|o| (o.regions, o.gained_from)), Some((2, 1)));
+    assert_eq!(opened.map(|o| (o.region_count, o.first_new_region)), Some((2, 1)));
 }
 
 #[test]
@@ -36,7 +36,10 @@ fn a_segment_that_is_nearly_full_is_not_extended() {
     let mut map = map(8);
     let (first, _) = map.reserve(SegmentClass::SmallProbation, REGION - 4096, 64, 0).expect("room");
     let (_, opened) = map.reserve(SegmentClass::SmallProbation, 8192, 64, 0).expect("room");
-    assert_eq!(opened.map(|o| (o.regions, o.sealed)), Some((1, Some(first.leader))));
+    assert_eq!(
+        opened.map(|o| (o.region_count, o.sealed_segment)),
+        Some((1, Some(first.first_region)))
+    );
 }
 
 #[test]
@@ -66,9 +69,9 @@ proptest! {
         let mut map = map(16);
         let mut live: Vec<ExtentReservation> = Vec::new();
         for (kind, len, free_oldest) in ops {
-            if free_oldest && let Some(oldest) = map.segments().filter(|s| !s.open).min_by_key(|s| s.age).map(|s| s.first) {
+            if free_oldest && let Some(oldest) = map.segments().filter(|s| !s.is_open).min_by_key(|s| s.eviction_order).map(|s| s.first_region) {
                 map.free(oldest);
-                live.retain(|r| r.leader != oldest);
+                live.retain(|r| r.first_region != oldest);
             }
             if let Some((r, _)) = map.reserve(SegmentClass::ALL[kind], len, 64, 0) {
                 prop_assert!(r.offset >= 4096 && r.offset + r.len <= 4096 + 16 * REGION);
@@ -80,7 +83,7 @@ proptest! {
                 live.push(r);
             }
         }
-        let owned: u32 = map.segments().map(|s| s.regions).sum();
+        let owned: u32 = map.segments().map(|s| s.region_count).sum();
         prop_assert_eq!(owned + map.free_regions(), 16);
     }
 }
@@ -93,9 +96,9 @@ fn a_lane_has_segments_of_its_own_and_leaves_their_rest_to_others() {
     let mut others = Vec::new();
     for _ in 0..6 {
         lane_parts.push(map.reserve_in_lane(7, kind, REGION / 4, 4096, 0).expect("room").0);
-        others.push(map.reserve(kind, REGION, 4096, 0).expect("room").0.leader);
+        others.push(map.reserve(kind, REGION, 4096, 0).expect("room").0.first_region);
     }
-    assert!(lane_parts.iter().all(|part| !others.contains(&part.leader)));
+    assert!(lane_parts.iter().all(|part| !others.contains(&part.first_region)));
     assert_eq!(map.free_regions(), 16 - 2 - 6);
     map.end_lane(7);
     assert_eq!(map.continue_ended_lane(kind, 4096, 4096), others.last().copied());
